@@ -68,8 +68,10 @@ async fn lose_channel(
     line.envelope.channel_sequence = line.envelope.channel_sequence.wrapping_add(1);
     let line = &*line;
     let written = join_all((0..AT_ONCE).map(|index| async move {
-        repeat(line, write(file, index, Stamp(1))).await?;
-        Ok(line.ask(write(file, index, Stamp(2)), SOON).await?.0)
+        match repeat(line, write(file, index, Stamp(1))).await? {
+            NtStatus::SUCCESS => Ok(line.ask(write(file, index, Stamp(2)), SOON).await?.0),
+            refusal => Ok(refusal),
+        }
     }));
     for answer in written.await {
         match answer? {
@@ -98,19 +100,19 @@ async fn lose_channel(
     Ok(None)
 }
 
-/// Repeats a request until the server has ended the first one, and accepts the repetition.
-async fn repeat(line: &Line, request: WriteRequest) -> Result<(), NoAnswer> {
+/// Repeats a request until the server has ended the first one, and accepts the repetition. Returns the last answer.
+async fn repeat(line: &Line, request: WriteRequest) -> Result<NtStatus, NoAnswer> {
     let repeated = Line {
         connection: line.connection.clone(),
         envelope: Envelope { replay: true, ..line.envelope },
     };
     let begun = Instant::now();
-    while repeated.ask(request.clone(), SOON).await?.0 != NtStatus::SUCCESS {
-        if begun.elapsed() > SOON {
-            return Err(NoAnswer);
+    loop {
+        let status = repeated.ask(request.clone(), SOON).await?.0;
+        if status == NtStatus::SUCCESS || begun.elapsed() > SOON {
+            return Ok(status);
         }
     }
-    Ok(())
 }
 
 fn write(file_id: FileId, index: usize, stamp: Stamp) -> WriteRequest {

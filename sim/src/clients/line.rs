@@ -12,7 +12,6 @@ use holdfast_proto::msg::{CloseRequest, CreateRequest, Envelope, LockRequest, Re
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileId, SessionId, ShareAccess,
 };
-
 use tokio::time::Instant;
 
 use super::client::Client;

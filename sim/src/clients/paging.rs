@@ -12,6 +12,7 @@ use holdfast_proto::msg::query_directory::{QueryDirectoryFlags, QueryDirectoryRe
 use super::client::Client;
 use super::handle::How;
 use super::line::file_request;
+use super::reclaim::is_gone;
 use crate::event::{ClientEvent, HandleId};
 
 /// Number of files in the directory.
@@ -82,7 +83,15 @@ impl Client {
                 }
                 Ok((NtStatus::NO_MORE_FILES, _)) => return Some(names),
                 Ok((status, _)) if status.is_not_now() => self.pause_before_retry().await,
-                Ok(_) => return None,
+                Ok((status, _)) if is_gone(status) => {
+                    self.lost(id, status);
+                    return None;
+                }
+                Ok((status, _)) => {
+                    let what = format!("a part of a listing is answered by {status}");
+                    self.tell(ClientEvent::BadAnswer { what });
+                    return None;
+                }
                 Err(NoAnswer) => {}
             }
         }

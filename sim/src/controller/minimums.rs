@@ -5,7 +5,7 @@ use crate::report::Counters;
 /// Counter, the minimum, and the number of seeds for which the minimum is required.
 const MINIMUMS: [(&str, u64, u64); 13] = [
     ("reclaims_elsewhere", 1, 1),
-    ("unsynced_losses", 1, 3),
+    ("unsynced_losses", 1, 2),
     ("refused_zombies", 1, 20),
     ("breaks_across_nodes", 1, 1),
     ("writes_acknowledged", 20, 1),

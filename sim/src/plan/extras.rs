@@ -649,7 +649,7 @@ mod tests {
         // Whether nodes decide alone changes what a run tests, not how hard it is.
         let undelegated = |plan: &Plan| Extras { delegation: None, ..plan.extras.clone() };
         let plain = count(&|plan| undelegated(plan) == Extras::default());
-        assert!(plain > 1, "{plain}");
+        assert!(plain > 3, "{plain}");
         for role in [Role::Names, Role::Watches, Role::Steals, Role::Moves, Role::Quarrels] {
             assert!(count(&|plan| plan.extras.further.contains(&role)) > 40, "{role:?}");
         }

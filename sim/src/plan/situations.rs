@@ -161,7 +161,8 @@ impl Plan {
     }
 
     /// Nodes stand still for long with writes on their way to the storage, which accepts them until the slow fence is
-    /// complete. Their clients go to other nodes at once, use the same file there, and cache it.
+    /// complete. Their clients go to other nodes at once, use the same file there, and cache it. At the end, everything
+    /// loses power.
     fn write_while_cut_off(&mut self, random: &mut SimRandom) {
         let workload = &mut self.workload;
         (workload.files, workload.blocks) = (1, 1 + random.below(2) as u32);
@@ -181,6 +182,8 @@ impl Plan {
             })
         });
         self.faults.extend(stops);
+        let cut = Fault::PowerCut { down: millis(random, 20, 800) };
+        self.faults.push((self.faulty.saturating_sub(Duration::from_millis(100)), cut));
     }
 
     /// Varies runs in which nodes are lost often: leaders are elected as soon as an administrator may have it, file
