@@ -47,6 +47,9 @@ pub trait Cluster: Send + Sync {
     /// Waits until a waiting command of this node is settled. The caller bounds the wait and
     /// submits [`Command::CancelWait`] to end it. Returns at once if it is settled already.
     async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError>;
+    /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records. Otherwise
+    /// the command has to be submitted.
+    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError>;
     /// Returns a directory beneath which this node decides alone, because another node needs it. What clients of this
     /// node have open there is recorded in the log.
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError>;

@@ -167,11 +167,23 @@ pub enum PlantedBug {
     UnansweredStepFails,
     /// A node leaves the cluster although some of its operations are still on their way to the storage.
     LeavesUndrained,
+    /// A transient open is allowed by a replica that may lag behind the log.
+    TransientOpenOnOldState,
+    /// A transient open is allowed beneath a directory in which another node decides alone.
+    TransientOpenIgnoresHolder,
+    /// A node that decides alone grants a persistent open before the log has it.
+    PersistentDecidedAlone,
+    /// A directory stays delegated to a life that was fenced.
+    DelegationOutlivesFence,
+    /// A node decides alone about a file that has a further name in another directory.
+    SecondNameUnnoticed,
+    /// A delegated directory is returned while a storage step is under way beneath it.
+    ReturnedDuringStep,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 78] = [
+    pub const ALL: [PlantedBug; 84] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -250,6 +262,12 @@ impl PlantedBug {
         PlantedBug::GrantSkipsSuspected,
         PlantedBug::UnansweredStepFails,
         PlantedBug::LeavesUndrained,
+        PlantedBug::TransientOpenOnOldState,
+        PlantedBug::TransientOpenIgnoresHolder,
+        PlantedBug::PersistentDecidedAlone,
+        PlantedBug::DelegationOutlivesFence,
+        PlantedBug::SecondNameUnnoticed,
+        PlantedBug::ReturnedDuringStep,
     ];
 
     /// The name used on the simulator's command line.
@@ -334,6 +352,12 @@ impl PlantedBug {
             PlantedBug::GrantSkipsSuspected => "grant-skips-suspected",
             PlantedBug::UnansweredStepFails => "unanswered-step-fails",
             PlantedBug::LeavesUndrained => "leaves-undrained",
+            PlantedBug::TransientOpenOnOldState => "transient-open-on-old-state",
+            PlantedBug::TransientOpenIgnoresHolder => "transient-open-ignores-holder",
+            PlantedBug::PersistentDecidedAlone => "persistent-decided-alone",
+            PlantedBug::DelegationOutlivesFence => "delegation-outlives-fence",
+            PlantedBug::SecondNameUnnoticed => "second-name-unnoticed",
+            PlantedBug::ReturnedDuringStep => "returned-during-step",
         }
     }
 

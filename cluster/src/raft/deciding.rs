@@ -15,8 +15,10 @@ use crate::command::{Command, NodeLife, SubmitId};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{Outcome, Refusal};
 use crate::peer::{PeerReply, PeerRequest};
+use crate::planted::{self, PlantedBug};
 use crate::shared_ticks;
 use crate::sometimes;
+use crate::state::TransientOpen;
 
 /// Pause before a command is tried again that waits for something on its way to the log.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
@@ -78,6 +80,31 @@ impl Node {
                 return Err(SubmitError::Unknown);
             }
         }
+    }
+
+    /// Finds out whether an open can be served without being recorded. Outside the directories of this node, that needs
+    /// the leader's read index: another node may just have marked the file for deletion.
+    pub(super) async fn decide_transient(
+        &self,
+        command: &Command,
+        limit: Duration,
+    ) -> Result<bool, SubmitError> {
+        let Some(open) = TransientOpen::of(command) else { return Ok(false) };
+        let is_allowed = || self.replica.state().allows_transient(self.life, open);
+        if self.replica.with_local(|local| local.holds_file_of(open)) == Some(true) {
+            return Ok(is_allowed());
+        }
+        if !is_allowed() {
+            return Ok(false);
+        }
+        if !planted::is(PlantedBug::TransientOpenOnOldState) {
+            let current = Box::pin(self.reads.join(self.submitter.read_index(limit)));
+            timeout(limit, current).await.map_err(|_| SubmitError::Unknown)??;
+        }
+        self.ask_for_directory(command);
+        let is_allowed = is_allowed();
+        sometimes!("transient_open_was_allowed_only_by_an_old_state", !is_allowed);
+        Ok(is_allowed)
     }
 
     /// Records files in the log. Goes on even if the request is dropped.

@@ -30,6 +30,7 @@ use crate::raft::membership::folder_identity::FolderIdentities;
 use crate::raft::membership::{MemberChanges, Roster, heirs};
 use crate::raft::submit::proposer::Proposed;
 use crate::raft::submit::questions;
+use crate::raft::submit::read_batches::ReadBatches;
 use crate::raft::submit::submitter::{Answer, Submitter};
 use crate::shared_ticks;
 use crate::state::State;
@@ -50,6 +51,7 @@ pub struct Node {
     pub(super) raft: Raft,
     pub(super) replica: Arc<Replica>,
     pub(super) submitter: Arc<Submitter>,
+    pub(super) reads: ReadBatches,
     pub(super) log: Arc<LogHealth>,
     pub(super) links: Arc<Links>,
     pub(super) roster: Arc<Roster>,
@@ -241,6 +243,10 @@ impl Cluster for Node {
                 () = self.closing.closed() => return Err(SubmitError::Ended),
             }
         }
+    }
+
+    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
+        self.decide_transient(command, SUBMIT_LIMIT).await
     }
 
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError> {

@@ -57,13 +57,13 @@ pub struct Sent {
 
 /// A connection to a server. [`Logon`] and the clients' operations use it.
 pub trait Exchange: Sync {
-    /// Sends a request once there is a credit for it, which must come within `limit`.
-    fn send(
+    /// Sends related requests in one frame once there are credits for them, which must come within `limit`.
+    fn send_all(
         &self,
-        request: &Request,
+        requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> impl Future<Output = Result<Sent, NoAnswer>> + Send;
+    ) -> impl Future<Output = Result<Vec<Sent>, NoAnswer>> + Send;
 
     /// Asks the server to cancel a request. `async_id` is that of its interim response.
     fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope);
@@ -87,6 +87,19 @@ pub trait Exchange: Sync {
 
     /// Reports a response that no server may send.
     fn bad(&self, what: String);
+
+    /// Sends a request once there is a credit for it, which must come within `limit`.
+    fn send(
+        &self,
+        request: &Request,
+        envelope: Envelope,
+        limit: Duration,
+    ) -> impl Future<Output = Result<Sent, NoAnswer>> + Send {
+        async move {
+            let sent = self.send_all(std::slice::from_ref(request), envelope, limit).await?;
+            sent.into_iter().next().ok_or(NoAnswer)
+        }
+    }
 
     /// Sends a request and waits for its final response. Also returns the message as it was sent.
     fn exchange(
@@ -150,6 +163,25 @@ pub trait Exchange: Sync {
         async move {
             let (answer, _) = self.exchange(request, envelope, patience).await?;
             decoded(self, request.opcode(), &answer)
+        }
+    }
+
+    /// Sends related requests in one frame, and waits for their responses. Every request after the first one uses
+    /// the open of the CREATE before it if its file id is [`FileId::ANY`](holdfast_proto::types::FileId).
+    fn ask_compound(
+        &self,
+        requests: &[Request],
+        envelope: Envelope,
+        patience: Patience,
+    ) -> impl Future<Output = Result<Vec<(NtStatus, Response)>, NoAnswer>> + Send {
+        async move {
+            let mut answers = Vec::with_capacity(requests.len());
+            let sent = self.send_all(requests, envelope, patience.answer).await?;
+            for (request, sent) in requests.iter().zip(sent) {
+                let (answer, _) = self.final_answer(sent, envelope, patience).await?;
+                answers.push(decoded(self, request.opcode(), &answer)?);
+            }
+            Ok(answers)
         }
     }
 }

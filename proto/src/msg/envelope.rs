@@ -5,8 +5,10 @@ use bytes::Bytes;
 use super::Request;
 use crate::Opcode;
 use crate::crypto::{Sender, SigningKey};
+use crate::frame::compound;
 use crate::header::{Header, HeaderFlags, HeaderForm};
 use crate::types::SessionId;
+use crate::wire::Encoded;
 
 /// Header fields of a request, except its number and its credits.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,23 +47,53 @@ impl Envelope {
     ) -> Bytes {
         signed_request(request, self.header(request.opcode(), id, credits), signing)
     }
+
+    /// Related requests as one compound, with message ids from `first_id` on. Each is signed if there is a key.
+    pub fn compound(
+        &self,
+        requests: &[Request],
+        first_id: u64,
+        credits: u16,
+        signing: Option<&SigningKey>,
+    ) -> Bytes {
+        let encode = |(request, id): (&Request, u64)| {
+            let mut header = self.header(request.opcode(), id, credits);
+            if id != first_id {
+                header.flags |= HeaderFlags::RELATED_OPERATIONS;
+            }
+            encoded(request, header, signing)
+        };
+        let mut messages: Vec<Encoded> = requests.iter().zip(first_id..).map(encode).collect();
+        compound::join(&mut messages);
+        signed(&messages, signing)
+    }
 }
 
 /// The whole message of a request with this header. Signed if there is a key.
-pub fn signed_request(
-    request: &Request,
-    mut header: Header,
-    signing: Option<&SigningKey>,
-) -> Bytes {
+pub fn signed_request(request: &Request, header: Header, signing: Option<&SigningKey>) -> Bytes {
+    signed(&[encoded(request, header, signing)], signing)
+}
+
+/// The message of a request. Its header announces a signature if there is a key.
+fn encoded(request: &Request, mut header: Header, signing: Option<&SigningKey>) -> Encoded {
     if signing.is_some() {
         header.flags |= HeaderFlags::SIGNED;
     }
-    let message = request.to_message(&header).to_bytes();
-    let Some(signing) = signing else { return message };
-    let mut message = message.to_vec();
-    let whole = signing.sign_message(Sender::Client, &mut message);
-    assert!(whole, "a message is longer than its header");
-    message.into()
+    request.to_message(&header)
+}
+
+/// Messages one after the other. Each is signed if there is a key.
+fn signed(messages: &[Encoded], signing: Option<&SigningKey>) -> Bytes {
+    let mut bytes = Vec::with_capacity(messages.iter().map(Encoded::len).sum());
+    for message in messages {
+        let begin = bytes.len();
+        message.chunks().into_iter().for_each(|chunk| bytes.extend_from_slice(chunk));
+        if let Some(signing) = signing {
+            let whole = signing.sign_message(Sender::Client, &mut bytes[begin..]);
+            assert!(whole, "a message is longer than its header");
+        }
+    }
+    bytes.into()
 }
 
 #[cfg(test)]

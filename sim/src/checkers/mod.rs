@@ -24,6 +24,7 @@ mod logons;
 mod progress;
 pub mod proofs;
 mod readable_log;
+mod recorded_first;
 mod recorded_steps;
 mod registers;
 mod replicas_agree;
@@ -115,6 +116,7 @@ impl Checkers {
             Box::new(logons::Logons::default()),
             Box::new(submits::Submits),
             Box::new(recorded_steps::RecordedSteps::default()),
+            Box::new(recorded_first::RecordedFirst::default()),
         ])
     }
 

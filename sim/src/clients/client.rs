@@ -173,7 +173,7 @@ impl Client {
             leases: &self.leases,
             previous: self.previous,
             binds: None,
-            volume: self.around.volume_of(self.id),
+            share: super::share_of(self.around.volume_of(self.id)),
             user: match self.around.plan.role_of(self.id.0) {
                 Some(Role::Steals) => STRANGER,
                 _ => USER,

@@ -172,13 +172,13 @@ impl Connection {
 }
 
 impl Exchange for Connection {
-    async fn send(
+    async fn send_all(
         &self,
-        request: &Request,
+        requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> Result<Sent, NoAnswer> {
-        self.0.send(request, envelope, limit).await
+    ) -> Result<Vec<Sent>, NoAnswer> {
+        self.0.send_all(requests, envelope, limit).await
     }
 
     fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope) {
@@ -232,14 +232,15 @@ impl Inner {
         self.recorder.client(self.client, ClientEvent::BadAnswer { what });
     }
 
-    async fn send(
+    async fn send_all(
         &self,
-        request: &Request,
+        requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> Result<Sent, NoAnswer> {
+    ) -> Result<Vec<Sent>, NoAnswer> {
         let deadline = Instant::now() + limit;
-        while self.state.lock().credits == 0 {
+        let charge = requests.len() as u32;
+        while self.state.lock().credits < charge {
             if self.is_closed() || Instant::now() >= deadline {
                 return Err(NoAnswer);
             }
@@ -248,21 +249,23 @@ impl Inner {
         if self.is_closed() {
             return Err(NoAnswer);
         }
-        let (answers_tx, answers) = mpsc::unbounded_channel();
         let mut state = self.state.lock();
-        state.credits -= 1;
-        let id = state.next_id;
-        state.next_id += 1;
-        state.waiting.insert(
-            id,
-            Waiting { command: request.opcode(), acknowledges: None, answers: answers_tx },
-        );
+        state.credits -= charge;
+        let ids = state.next_id..state.next_id + u64::from(charge);
+        state.next_id = ids.end;
         // NEGOTIATE belongs to no session.
         let signing = state.signing.as_deref().filter(|_| envelope.session != SessionId(0));
-        let message = envelope.message(request, id, CREDITS, signing);
+        let message = envelope.compound(requests, ids.start, CREDITS, signing);
+        let sent = requests.iter().zip(ids).map(|(request, id)| {
+            let (answers_tx, answers) = mpsc::unbounded_channel();
+            let command = request.opcode();
+            state.waiting.insert(id, Waiting { command, acknowledges: None, answers: answers_tx });
+            Sent { id, message: message.clone(), answers }
+        });
+        let sent = sent.collect();
         drop(state);
         self.frame(&message);
-        Ok(Sent { id, message, answers })
+        Ok(sent)
     }
 
     fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope) {

@@ -7,17 +7,21 @@ use std::time::Duration;
 
 use holdfast_client::{Exchange, NoAnswer, Patience};
 use holdfast_proto::NtStatus;
+use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::msg::lock::{LockElement, LockFlags};
-use holdfast_proto::msg::{CloseRequest, CreateRequest, Envelope, LockRequest, Request, Response};
+use holdfast_proto::msg::{
+    CloseRequest, CreateContexts, CreateRequest, Envelope, LockRequest, Request, Response,
+};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileId, SessionId, ShareAccess,
+    AccessMask, ClientGuid, CreateDisposition, CreateOptions, FileId, LeaseKey, LeaseState,
+    OplockLevel, SessionId, ShareAccess,
 };
 use tokio::time::Instant;
 
 use super::client::Client;
 use super::connection::Connection;
 use super::logon::Logon;
-use super::{SMB_PORT, USER, guid};
+use super::{SMB_PORT, USER, guid, share_of};
 use crate::event::ClientEvent;
 use crate::world::address::node_ip;
 
@@ -28,6 +32,15 @@ pub(super) const SOON: Duration = Duration::from_secs(15);
 pub(super) struct Line {
     pub(super) connection: Connection,
     pub(super) envelope: Envelope,
+}
+
+/// The machine that opens a further connection, and its share.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) client_guid: ClientGuid,
+    /// The session that this machine has lost; 0 for none.
+    pub(super) previous: SessionId,
+    pub(super) share: String,
 }
 
 impl Line {
@@ -70,9 +83,7 @@ impl Line {
         flags: LockFlags,
         pending: Duration,
     ) -> Result<NtStatus, NoAnswer> {
-        let locks = vec![LockElement { offset: 0, length: 512, flags }];
-        let request = LockRequest { file_id, locks, ..LockRequest::default() };
-        Ok(self.ask(request, pending).await?.0)
+        Ok(self.ask(lock_request(file_id, flags), pending).await?.0)
     }
 
     pub(super) async fn close(&self, file_id: FileId) -> Result<NtStatus, NoAnswer> {
@@ -84,17 +95,29 @@ impl Client {
     /// Opens a further connection to a node: a channel of the session that `binds` has, or a session of its own. None if
     /// the node cannot be reached.
     pub(super) async fn further_line(&mut self, node: u64, binds: Option<&Line>) -> Option<Line> {
+        let client_guid = match binds {
+            Some(_) => self.client_guid,
+            None => guid(&mut self.later),
+        };
+        let share = share_of(self.around.volume_of(self.id));
+        self.line_as(Caller { client_guid, previous: SessionId(0), share }, node, binds).await
+    }
+
+    /// Opens a further connection like [`Client::further_line`], as any machine and to any share.
+    pub(super) async fn line_as(
+        &mut self,
+        caller: Caller,
+        node: u64,
+        binds: Option<&Line>,
+    ) -> Option<Line> {
         let logon = Logon {
             client: self.id,
-            client_guid: match binds {
-                Some(_) => self.client_guid,
-                None => guid(&mut self.later),
-            },
+            client_guid: caller.client_guid,
             recorder: &self.around.recorder,
             leases: &Arc::default(),
-            previous: SessionId(0),
+            previous: caller.previous,
             binds: binds.map(|first| (&first.connection, first.envelope.session)),
-            volume: self.around.volume_of(self.id),
+            share: caller.share,
             user: USER,
             torn: None,
             limit: self.around.plan.workload.patience,
@@ -136,5 +159,26 @@ pub(super) fn directory_request(name: &str) -> CreateRequest {
         desired_access: AccessMask::FILE_GENERIC_READ,
         create_options: CreateOptions::DIRECTORY_FILE,
         ..file_request(name)
+    }
+}
+
+/// Locks or unlocks the first block of a file.
+pub(super) fn lock_request(file_id: FileId, flags: LockFlags) -> LockRequest {
+    let locks = vec![LockElement { offset: 0, length: 512, flags }];
+    LockRequest { file_id, locks, ..LockRequest::default() }
+}
+
+/// Asks for a lease with READ, WRITE and HANDLE. The client does not know it later, so that it acknowledges no break.
+pub(super) fn with_lease(request: CreateRequest, lease_key: LeaseKey) -> CreateRequest {
+    let lease = LeaseContext {
+        lease_key,
+        lease_state: LeaseState::RWH,
+        flags: LeaseFlags::NONE,
+        v2: Some(LeaseV2::default()),
+    };
+    CreateRequest {
+        requested_oplock_level: OplockLevel::LEASE,
+        contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
+        ..request
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use holdfast_client::{Exchange, LoggedOn, NoAnswer, Offer, Random};
 use holdfast_cluster::disk::sim::SimRandom;
-use holdfast_proto::types::{ClientGuid, FileTime, SessionId, VolumeId};
+use holdfast_proto::types::{ClientGuid, FileTime, SessionId};
 use parking_lot::Mutex;
 
+use super::PASSWORD;
 use super::connection::Connection;
 use super::leases::Leases;
 use super::segments::Segments;
-use super::{PASSWORD, share_of};
 use crate::event::ClientId;
 use crate::shared_recorder::SharedRecorder;
 
@@ -35,8 +35,8 @@ pub struct Logon<'a> {
     pub previous: SessionId,
     /// The connection and session to which this one is added as a further channel.
     pub binds: Option<(&'a Connection, SessionId)>,
-    /// The volume whose share to connect to.
-    pub volume: VolumeId,
+    /// Name of the share to connect to.
+    pub share: String,
     pub user: &'static str,
     /// Seed for frames that are split and joined at random. None sends each frame by itself.
     pub torn: Option<u64>,
@@ -78,11 +78,10 @@ impl Logon<'_> {
         if let Some((first, _)) = self.binds {
             connection.share_key_of(first);
         }
-        let share = share_of(self.volume);
         let logon = holdfast_client::Logon {
             user: self.user,
             password: PASSWORD,
-            share: &share,
+            share: &self.share,
             offer: Offer::TO_CLUSTER,
             workstation: "SIM",
             client_guid: self.client_guid,

@@ -19,6 +19,7 @@ mod names;
 mod opening;
 mod own_waits;
 mod paging;
+mod probing;
 mod quarrelling;
 mod reclaim;
 mod renaming;
@@ -49,6 +50,10 @@ use handle::Handle;
 /// Name of the share of a volume.
 pub fn share_of(volume: VolumeId) -> String {
     format!("demo{}", volume.0)
+}
+/// Name of a second share of a volume, which is not continuously available. Runs have it if a client probes nodes.
+pub fn ordinary_share_of(volume: VolumeId) -> String {
+    format!("ordinary{}", volume.0)
 }
 pub const USER: &str = "user";
 /// Another user, in runs in which clients ask for opens that are not theirs.

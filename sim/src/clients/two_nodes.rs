@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use holdfast_client::{Exchange, NoAnswer};
 use holdfast_proto::NtStatus;
-use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
+use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CreateContexts, CreateRequest};
-use holdfast_proto::types::{FileId, LeaseKey, LeaseState, OplockLevel};
+use holdfast_proto::types::FileId;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::guid;
-use super::line::{Line, SOON, directory_request, file_request};
+use super::line::{Line, SOON, directory_request, file_request, with_lease};
 use crate::event::ClientEvent;
 
 /// Longest time for an acknowledgement that a client waits for without sending one.
@@ -155,20 +154,5 @@ async fn open_in_time(line: &Line, name: &str) -> Result<Option<FileId>, NoAnswe
             Err(status) if status.is_not_now() && begun.elapsed() < SOON => {}
             Err(_) => return Ok(None),
         }
-    }
-}
-
-/// Asks for a lease with READ, WRITE and HANDLE. The client does not know it later, so that it acknowledges no break.
-fn with_lease(request: CreateRequest, lease_key: LeaseKey) -> CreateRequest {
-    let lease = LeaseContext {
-        lease_key,
-        lease_state: LeaseState::RWH,
-        flags: LeaseFlags::NONE,
-        v2: Some(LeaseV2::default()),
-    };
-    CreateRequest {
-        requested_oplock_level: OplockLevel::LEASE,
-        contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
-        ..request
     }
 }

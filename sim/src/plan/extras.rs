@@ -31,6 +31,8 @@ pub enum Role {
     Moves,
     /// Changes names at random that other clients change, too.
     Quarrels,
+    /// Changes files through one node, and tests at once whether another one knows of that.
+    Probes,
 }
 
 /// The parts that this module adds to a plan.
@@ -202,6 +204,8 @@ impl Plan {
             self.lose_storage();
             self.stop_nodes();
             self.restore_a_folder();
+            let probes = SimRandom::new(self.seed ^ 0x0097_0be5).percent(30);
+            self.extras.further.extend(probes.then_some(Role::Probes));
         }
         self.faults.sort_by_key(|(at, _)| *at);
     }

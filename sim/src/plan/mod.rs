@@ -30,10 +30,23 @@ pub use faults::{Effect, Fault, GapFreeze, ReplyFault, Target};
 pub use smaller::Oddity;
 
 /// Planted bugs that show only where nodes decide alone.
-const DELEGATION_BUGS: [PlantedBug; 3] = [
+const DELEGATION_BUGS: [PlantedBug; 8] = [
     PlantedBug::DelegatedWhileUsed,
     PlantedBug::RecordedWithoutLocks,
     PlantedBug::DecidedWhileRecorded,
+    PlantedBug::TransientOpenIgnoresHolder,
+    PlantedBug::PersistentDecidedAlone,
+    PlantedBug::DelegationOutlivesFence,
+    PlantedBug::SecondNameUnnoticed,
+    PlantedBug::ReturnedDuringStep,
+];
+
+/// Planted bugs that show only to a client that probes two nodes.
+const PROBED_BUGS: [PlantedBug; 4] = [
+    PlantedBug::TransientOpenOnOldState,
+    PlantedBug::TransientOpenIgnoresHolder,
+    PlantedBug::SecondNameUnnoticed,
+    PlantedBug::ReturnedDuringStep,
 ];
 
 /// Bugs that need a power cut while a part of the log is made or removed, which few ordinary runs have.
@@ -150,6 +163,9 @@ impl Plan {
         let mut plan = Plan { planted, ..Plan::draw(seed, asks, !is_alone) };
         if is_alone {
             plan.extras.delegation = Some(Duration::from_millis(10));
+        }
+        if planted.is_some_and(|bug| PROBED_BUGS.contains(&bug)) {
+            plan.extras.further.push(Role::Probes);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
             plan.cut_power_at_syncs(100);

@@ -9,19 +9,19 @@ use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_proto::auth::ntlmv2::NtHash;
 use tokio::time::sleep;
 
-use crate::clients::{PASSWORD, STRANGER, USER, share_of};
+use crate::clients::{PASSWORD, STRANGER, USER, ordinary_share_of, share_of};
 use crate::plan::{Fencing, Role};
 use crate::world::World;
 
 /// Waits until the shares and users exist.
 pub async fn set_up(world: &Arc<World>) {
-    let share = |volume| Command::PutShare {
+    let share = |volume, is_available| Command::PutShare {
         settings: ShareSettings {
-            name: share_of(volume),
+            name: if is_available { share_of(volume) } else { ordinary_share_of(volume) },
             comment: String::new(),
             volume,
             path: String::new(),
-            continuously_available: true,
+            continuously_available: is_available,
             encrypt: false,
             read_only: false,
             ca_timeout_millis: world.plan.timers.persistent_millis,
@@ -43,7 +43,10 @@ pub async fn set_up(world: &Arc<World>) {
         replace: false,
     };
     let stranger = world.plan.extras.further.contains(&Role::Steals).then(|| user(STRANGER));
-    for command in world.plan.volumes().map(share).chain([user(USER)]).chain(stranger) {
+    let is_probed = world.plan.extras.further.contains(&Role::Probes);
+    let ordinary = world.plan.volumes().filter(|_| is_probed).map(|volume| share(volume, false));
+    let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);
+    for command in shares.chain([user(USER)]).chain(stranger) {
         loop {
             let member = world.machines.iter().find_map(|machine| machine.member());
             if let Some(member) = member {

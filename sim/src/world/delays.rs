@@ -251,6 +251,12 @@ impl<C: Cluster> Cluster for Slowed<C> {
         outcome
     }
 
+    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
+        let allowed = self.inner.allows_transient(command).await;
+        self.step().await;
+        allowed
+    }
+
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError> {
         self.inner.give_back(dir).await
     }

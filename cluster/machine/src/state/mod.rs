@@ -23,6 +23,7 @@ mod read;
 mod session;
 mod settings;
 mod submit_history;
+mod transient_open;
 mod wait;
 
 use std::sync::Arc;
@@ -56,6 +57,7 @@ pub use settings::{
 };
 pub(crate) use submit_history::SubmitHistoryParts;
 pub use submit_history::{SubmitHistory, SubmitLookup};
+pub use transient_open::TransientOpen;
 pub use wait::{NameKey, Reservation, Wait, WaitNumber, WaitOn};
 
 pub(crate) use indexes::Indexes;

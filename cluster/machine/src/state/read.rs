@@ -12,6 +12,7 @@ use super::*;
 use crate::command::{DomainSettings, LeaseName, OpenRef, Place, ShareSettings, Timers};
 use crate::outcome::{DutyKind, Outcome};
 use crate::planted::{self, PlantedBug};
+use crate::sometimes;
 use crate::version;
 
 impl State {
@@ -344,6 +345,24 @@ impl State {
     /// True if the name at `place` is deleted with the last open by it.
     pub fn is_deleted_at(&self, file: FileKey, place: &Place) -> bool {
         self.file(file).is_some_and(|file| file.is_deleted_at(place))
+    }
+
+    /// What keeps a name at `place` from being used now: its reservation, or a rename of a directory above it.
+    pub(crate) fn name_in_use(&self, place: &Place) -> Option<WaitOn> {
+        let name = NameKey::of(place);
+        if self.reservation(&name).is_some() {
+            return Some(WaitOn::Name(name));
+        }
+        let moving = |dir: &FileKey| {
+            self.file(*dir)
+                .and_then(|file| file.duty())
+                .and_then(|duty| self.duty(duty))
+                .is_some_and(|record| matches!(record.duty.kind, DutyKind::Rename { .. }))
+        };
+        let above = place.ancestors.iter().chain([&place.parent]);
+        let above = above.copied().find(moving);
+        sometimes!("name_beneath_a_directory_that_moves", above.is_some());
+        above.map(WaitOn::File)
     }
 
     /// True while a node removes the name at `place` from the storage, or has to finish another step before that.

@@ -5,7 +5,8 @@ use holdfast_proto::types::{CreateGuid, CreateOptions, FileKey, ShareId};
 
 use super::LocalMachine;
 use crate::command::{Command, Durability, OpenRef, OpenTerms, Place};
-use crate::state::{GuidUse, LeaseId, NameKey, Open};
+use crate::planted::{self, PlantedBug};
+use crate::state::{GuidUse, LeaseId, NameKey, Open, TransientOpen};
 
 /// What the decision about a command depends on.
 #[derive(Default)]
@@ -28,7 +29,8 @@ impl LocalMachine {
         let may_wait = match terms.durability {
             Durability::None => true,
             Durability::Durable { .. } => !self.records_durable_first(terms),
-            Durability::Persistent { .. } | Durability::Resilient { .. } => false,
+            Durability::Persistent { .. } => planted::is(PlantedBug::PersistentDecidedAlone),
+            Durability::Resilient { .. } => false,
         };
         may_wait && is_usual(terms)
     }
@@ -138,6 +140,13 @@ impl LocalMachine {
                 || deletes && delegated == file,
             ..Concerns::default()
         })
+    }
+
+    /// True if no other node can have changed what a transient open depends on: its file has one name, in a directory that
+    /// this node holds and has not begun to return.
+    pub fn holds_file_of(&self, open: TransientOpen<'_>) -> bool {
+        let dir = self.own(open.place, Some(open.file));
+        !open.terms.linked && dir.is_some_and(|dir| !self.returning.contains(&dir))
     }
 
     /// The directory of this node in which a place lies.
@@ -266,7 +275,8 @@ impl LocalMachine {
 
 /// True for a CREATE that does not depend on what other nodes know.
 fn is_usual(terms: &OpenTerms) -> bool {
-    !terms.linked && !terms.replay && terms.app_instance.is_none()
+    let is_linked = terms.linked && !planted::is(PlantedBug::SecondNameUnnoticed);
+    !is_linked && !terms.replay && terms.app_instance.is_none()
 }
 
 fn under_way_here() -> Concerns {

@@ -448,7 +448,7 @@ impl LocalMachine {
     /// The files whose state has to be recorded before a directory is returned. None while a storage step is under way
     /// beneath it.
     pub fn to_return(&self, dir: FileKey) -> Option<BTreeSet<FileKey>> {
-        if self.state.has_steps_beneath(dir) {
+        if self.state.has_steps_beneath(dir) && !planted::is(PlantedBug::ReturnedDuringStep) {
             return None;
         }
         let is_elsewhere = |place: &Place| {

@@ -271,6 +271,7 @@ impl Starting {
             raft,
             replica,
             submitter: parts.submitter,
+            reads: Default::default(),
             log,
             links,
             roster,

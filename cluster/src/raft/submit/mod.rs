@@ -2,6 +2,7 @@
 
 pub mod proposer;
 pub mod questions;
+pub mod read_batches;
 pub mod reconnect_limiter;
 pub mod submit_limiter;
 pub mod submitter;

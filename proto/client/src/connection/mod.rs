@@ -14,21 +14,21 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use holdfast_proto::Opcode;
 use holdfast_proto::crypto::{CipherKeys, SigningKey};
 use holdfast_proto::frame::compound;
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix, take_frame};
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
-use holdfast_proto::msg::{CancelRequest, Envelope, Request, Response};
+use holdfast_proto::msg::{CancelRequest, Envelope, Request};
 use holdfast_proto::types::SessionId;
 use holdfast_proto::wire::Encoded;
-use holdfast_proto::{NtStatus, Opcode};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Answer, Exchange, NoAnswer, Patience, Sent, decoded};
+use super::{Answer, Exchange, NoAnswer, Sent};
 pub use leases::{CachedBlock, Leases};
 use protection::{Encryption, Protection};
 use socket::connect;
@@ -145,23 +145,6 @@ impl Connection {
     pub async fn closed(&self) {
         self.0.until_closed().await;
     }
-
-    /// Sends related requests in one frame, and waits for their responses. Every request after the first one uses
-    /// the open of the CREATE before it if its file id is [`FileId::ANY`](holdfast_proto::types::FileId).
-    pub async fn ask_compound(
-        &self,
-        requests: &[Request],
-        envelope: Envelope,
-        patience: Patience,
-    ) -> Result<Vec<(NtStatus, Response)>, NoAnswer> {
-        let mut answers = Vec::with_capacity(requests.len());
-        let sent = self.0.send_all(requests, envelope, patience.answer).await?;
-        for (request, sent) in requests.iter().zip(sent) {
-            let (answer, _) = self.final_answer(sent, envelope, patience).await?;
-            answers.push(decoded(self, request.opcode(), &answer)?);
-        }
-        Ok(answers)
-    }
 }
 
 /// Number of credits that a request costs: its data or that of its response counts ([MS-SMB2] 3.1.5.2).
@@ -177,14 +160,13 @@ fn credit_charge(request: &Request) -> u16 {
 }
 
 impl Exchange for Connection {
-    async fn send(
+    async fn send_all(
         &self,
-        request: &Request,
+        requests: &[Request],
         envelope: Envelope,
         limit: Duration,
-    ) -> Result<Sent, NoAnswer> {
-        let sent = self.0.send_all(std::slice::from_ref(request), envelope, limit).await?;
-        sent.into_iter().next().ok_or(NoAnswer)
+    ) -> Result<Vec<Sent>, NoAnswer> {
+        self.0.send_all(requests, envelope, limit).await
     }
 
     fn cancel(&self, id: u64, async_id: Option<u64>, envelope: Envelope) {

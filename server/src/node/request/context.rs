@@ -23,6 +23,8 @@ pub struct RequestInfo {
     pub related: bool,
     /// Another request of the same compound follows.
     pub followed: bool,
+    /// The related requests that follow only query the open of this one, and then close it.
+    pub queried_and_closed: bool,
     /// The request came encrypted.
     pub encrypted: bool,
     /// The request was signed, and the signature is right.

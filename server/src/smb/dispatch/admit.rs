@@ -153,6 +153,8 @@ pub fn admit(
         replay: smb3 && header.flags.contains(HeaderFlags::REPLAY_OPERATION),
         related: request.is_related(),
         followed: header.next_command != 0,
+        // Set by the chain, which has the other requests.
+        queried_and_closed: false,
         encrypted,
         signed: sender.is_signed(),
     };

@@ -7,16 +7,16 @@ use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
-use holdfast_proto::msg::{ErrorResponse, FileId, Response};
+use holdfast_proto::msg::{CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, SessionId};
 use tracing::debug;
 
-use super::Started;
 use super::admit::{self, Ids, Sender};
 use super::call::{self, Running};
 use super::reply_protection::ReplyProtection;
 use super::undelivered_opens::UndeliveredOpens;
+use super::{OnOpen, Started};
 use crate::framing::{Inbound, Outgoing, seal};
 use crate::limits;
 use crate::metrics::RequestEnd;
@@ -61,6 +61,8 @@ struct Chain {
     /// Each response is sent in a frame of its own, because one had to be sent before others were
     /// ready. Apple's clients do not understand a mixture.
     apart: bool,
+    /// The open that the running request makes is only queried and closed by the requests after it.
+    queried_and_closed: bool,
     undelivered: UndeliveredOpens,
 }
 
@@ -73,8 +75,11 @@ pub(crate) async fn run_chain(
     let _guard = CloseOnPanic(connection.clone());
     let (handed, undelivered) = (Handed::begin(), UndeliveredOpens::default());
     let ready = Vec::with_capacity(requests.len());
-    let mut chain = Chain { node, connection, handed, ready, apart: false, undelivered };
-    for (request, pending) in requests {
+    let (apart, queried_and_closed) = (false, false);
+    let mut chain =
+        Chain { node, connection, handed, ready, apart, queried_and_closed, undelivered };
+    let mut requests = requests.into_iter();
+    while let Some((request, pending)) = requests.next() {
         if chain.connection.is_closed() && !chain.closes_its_open(&request) {
             // Responses cannot be sent any more, so requests that have not begun are dropped.
             if !request.is_related() {
@@ -83,10 +88,28 @@ pub(crate) async fn run_chain(
             chain.connection.finish(&request.header, &pending, false);
             continue;
         }
+        chain.queried_and_closed =
+            request.header.command == Opcode::CREATE && queries_and_closes(requests.as_slice());
         chain.run(request, pending).await;
     }
     chain.flush();
     chain.undelivered.close_undelivered(chain.node);
+}
+
+/// True if requests begin with the CLOSE of the open that they inherit, or with nothing but QUERY_INFO before that.
+fn queries_and_closes(following: &[(Inbound, Arc<Pending>)]) -> bool {
+    let related = following.iter().map(|(request, _)| request).take_while(|it| it.is_related());
+    let mut rest = related.skip_while(|request| {
+        request.header.command == Opcode::QUERY_INFO && inherits_open::<QueryInfoRequest>(request)
+    });
+    rest.next().is_some_and(|request| {
+        request.header.command == Opcode::CLOSE && inherits_open::<CloseRequest>(request)
+    })
+}
+
+/// True if a related request uses the open of the request before it.
+fn inherits_open<R: OnOpen>(request: &Inbound) -> bool {
+    R::decode(&request.message).is_ok_and(|request| request.file_id() == FileId::ANY)
 }
 
 /// Result of a request.
@@ -181,6 +204,7 @@ impl Chain {
                 return Executed::refused(failure);
             }
         };
+        call.info.queried_and_closed = self.queried_and_closed;
         if call.info.related {
             call.related_file = self.handed.file;
             // 3.3.5.2.7.2: without an open to pass on, requests that would use it fail with the
@@ -229,7 +253,7 @@ impl Chain {
         // The handler may wait for something that itself waits for an earlier response.
         self.apart |= !self.ready.is_empty();
         self.flush();
-        let asynchronous = self.connection.go_async(pending);
+        let asynchronous = self.connection.go_async(&header, pending);
         match asynchronous {
             true => self.interim(header, shield),
             false => pending.crowd(),

@@ -35,6 +35,11 @@ pub async fn handle(
         true => last_look(&ctx, &open).await?,
         false => None,
     };
+    if open.open.is_transient() {
+        // The cluster has no record of the open, and nothing waits for its end.
+        ctx.session.remove_open(open.volatile).ok_or(NtStatus::FILE_CLOSED)?;
+        return Ok(Reply::success(response(request.flags, stat.as_ref())));
+    }
     let deletes = open.create_options.contains(CreateOptions::DELETE_ON_CLOSE);
     // [MS-FSA] 2.1.5.5: a directory that is not empty is kept, and no client is notified of a
     // deletion.

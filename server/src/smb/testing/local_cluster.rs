@@ -10,7 +10,7 @@ use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::members::{ChangeStep, Member, MemberChange};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::peer::{PeerReply, PeerRequest, PeerSilent};
-use holdfast_cluster::state::{Applied, Entry, State};
+use holdfast_cluster::state::{Applied, Entry, State, TransientOpen};
 use holdfast_cluster::version;
 use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId};
 use parking_lot::Mutex;
@@ -247,6 +247,12 @@ impl Cluster for LocalCluster {
                 None => return Err(SubmitError::Unknown),
             }
         }
+    }
+
+    async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
+        self.need_leader()?;
+        let open = TransientOpen::of(command);
+        Ok(open.is_some_and(|open| self.state().allows_transient(self.life, open)))
     }
 
     /// This cluster decides everything in its log.

@@ -2,12 +2,14 @@
 
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
-    CloseRequest, CreateRequest, FileId, ReadRequest, Request, WriteRequest,
+    CloseRequest, CreateRequest, FileId, QueryInfoRequest, ReadRequest, Request, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, SessionId, ShareAccess};
+use holdfast_proto::types::{AccessMask, CreateOptions, SessionId, ShareAccess};
 
 use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
@@ -153,4 +155,56 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
         }
         assert_eq!(frames, ends_frame);
     }
+}
+
+/// The requests with which Linux and macOS read the attributes of a file.
+fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Request> {
+    let query = QueryInfoRequest {
+        info_type: InfoType::FILE,
+        file_info_class: FileInformationClass::ALL_INFORMATION.0,
+        output_buffer_length: 1024,
+        file_id: FileId::ANY,
+        ..Default::default()
+    };
+    vec![CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) }.into(), query.into(), close()]
+}
+
+#[tokio::test]
+async fn a_compound_that_only_reads_attributes_needs_no_log_entry() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let held = open_file(&mut client, "f").await;
+    let attributes = || read_attributes("f", AccessMask::READ_ATTRIBUTES);
+    let mut closes_another = attributes();
+    closes_another[2] = CloseRequest { file_id: held, ..Default::default() }.into();
+    for (requests, entries, opens) in [
+        (attributes(), 0, 1),
+        (read_attributes("", AccessMask::READ_ATTRIBUTES), 0, 1),
+        (read_attributes("f", AccessMask::READ_ATTRIBUTES | AccessMask::READ_DATA), 2, 1),
+        (attributes()[..2].to_vec(), 1, 2),
+        (closes_another, 2, 2),
+    ] {
+        let before = node.cluster.applied();
+        let statuses = chain(&mut client, requests).await;
+        assert!(statuses.iter().all(|status| *status == NtStatus::SUCCESS), "{statuses:?}");
+        assert_eq!(node.cluster.applied() - before, entries);
+        assert_eq!(node.cluster.state().open_count(), opens);
+        assert_eq!(node.sessions.all()[0].file_opens().len(), opens);
+    }
+}
+
+#[tokio::test]
+async fn a_compound_reads_no_attributes_of_a_file_that_is_to_be_deleted() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    open_file(&mut client, "f").await;
+    let deletes = CreateRequest {
+        desired_access: AccessMask::DELETE,
+        share_access: ShareAccess(7),
+        create_options: CreateOptions::DELETE_ON_CLOSE,
+        ..open("f")
+    };
+    assert_eq!(chain(&mut client, vec![deletes.into(), close()]).await, [NtStatus::SUCCESS; 2]);
+    let statuses = chain(&mut client, read_attributes("f", AccessMask::READ_ATTRIBUTES)).await;
+    assert_eq!(statuses, [NtStatus::DELETE_PENDING; 3]);
 }

@@ -2,6 +2,7 @@
 
 use crate::apply::*;
 use crate::command::Place;
+use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, limits};
 
 impl Transition<'_> {
@@ -28,6 +29,9 @@ impl Transition<'_> {
     /// Ends the delegations of a life that is cut off from their volumes. What it had decided beneath them ends with
     /// it: nobody was promised that it survives.
     pub(in crate::apply) fn end_delegations(&mut self, life: NodeLife) {
+        if planted::is(PlantedBug::DelegationOutlivesFence) {
+            return;
+        }
         let ended = self.state.delegations();
         let ended = ended.filter(|(dir, delegation)| {
             delegation.holder == life && self.state.is_cut_off(life, dir.volume)

@@ -92,8 +92,9 @@ impl Transition<'_> {
         let is_moving =
             |file: &FileKey| self.state.file(*file).is_some_and(|state| state.duty().is_some());
         let moving = || [Some(file), set_aside].into_iter().flatten().find(is_moving);
-        self.name_in_use(from)
-            .or_else(|| self.name_in_use(to))
+        self.state
+            .name_in_use(from)
+            .or_else(|| self.state.name_in_use(to))
             .or_else(|| moving().map(WaitOn::File))
     }
 

@@ -24,26 +24,6 @@ impl Transition<'_> {
         if fits { Ok(()) } else { Err(Refusal::InvalidParameter) }
     }
 
-    /// What keeps a name at `place` from being used now: its reservation, or a rename of a
-    /// directory above it.
-    pub(in crate::apply) fn name_in_use(&self, place: &Place) -> Option<WaitOn> {
-        let name = NameKey::of(place);
-        if self.state.reservation(&name).is_some() {
-            return Some(WaitOn::Name(name));
-        }
-        let moving = |dir: &FileKey| {
-            self.state
-                .file(*dir)
-                .and_then(|file| file.duty())
-                .and_then(|duty| self.state.duty(duty))
-                .is_some_and(|record| matches!(record.duty.kind, DutyKind::Rename { .. }))
-        };
-        let above = place.ancestors.iter().chain([&place.parent]);
-        let above = above.copied().find(moving);
-        sometimes!("name_beneath_a_directory_that_moves", above.is_some());
-        above.map(WaitOn::File)
-    }
-
     /// Ends an intent, and frees its name and its file.
     pub(in crate::apply) fn end_intent(&mut self, id: IntentId, denotes: Denotes) {
         let Some(intent) = self.state.intents.remove(&id) else { return };

@@ -54,7 +54,7 @@ impl Transition<'_> {
             self.hand_over(duty);
         }
         // The file may be deleted with its last open.
-        self.name_in_use(place).map(Decided::Wait)
+        self.state.name_in_use(place).map(Decided::Wait)
     }
 
     /// Called when a client gets an open. CREATEs of the same application that wait at the file are decided again,

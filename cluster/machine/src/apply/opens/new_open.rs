@@ -40,7 +40,7 @@ impl Transition<'_> {
         if self.lease_is_elsewhere(terms, target) {
             return Some(Refusal::InvalidParameter.into());
         }
-        if let Some(on) = self.name_in_use(place) {
+        if let Some(on) = self.state.name_in_use(place) {
             return Some(Decided::Wait(on));
         }
         // Overwriting a file removes its streams.
@@ -122,7 +122,7 @@ impl Transition<'_> {
             if !changes {
                 return waits.then_some(Decided::Wait(WaitOn::File(file)));
             }
-            if let Some(on) = self.name_in_use(place) {
+            if let Some(on) = self.state.name_in_use(place) {
                 sometimes!("what_gave_way_was_the_last_open");
                 return Some(Decided::Wait(on));
             }

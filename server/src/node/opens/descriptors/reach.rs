@@ -13,7 +13,7 @@ use crate::node::opens::gate::{Gate, GateError, Io, Permit};
 use crate::node::request::Failure;
 use crate::node::session::LocalOpen;
 use crate::node::{Node, places};
-use crate::vfs::{self, FileStat, OpenAccess, VfsError, VfsFile};
+use crate::vfs::{self, FileStat, Issuer, OpenAccess, VfsError, VfsFile};
 
 /// How often a file is looked up that is not at its place, before it counts as gone. It may have
 /// been moved and moved back during the first lookup.
@@ -149,7 +149,7 @@ async fn pass<'a>(
         }
         let place = trail.place()?;
         let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
-        let issuer = node.issuer().for_open(open.open.open, open.open.generation);
+        let issuer = issuer(node, open);
         match volume.open(issuer, &place, open.descriptor_access()).await {
             Ok(file) => {
                 open.descriptor.fill(&mut lent, Arc::clone(&file));
@@ -186,13 +186,21 @@ pub async fn look(node: &Node, open: &LocalOpen) -> Result<FileStat, Unreached> 
         let permit = node.gate.enter(open.open, open.file, &Io::Other).await?;
         let place = trail.place()?;
         let volume = node.volume(open.file.volume).ok_or(VfsError::NotSupported)?;
-        let issuer = node.issuer().for_open(open.open.open, open.open.generation);
+        let issuer = issuer(node, open);
         let stat = volume.stat(issuer, &place).await;
         node.gate.leave(permit).await?;
         match stat {
             Ok(stat) => return Ok(stat),
             Err(error) => trail.follow(error).await?,
         }
+    }
+}
+
+/// The tag of an open's storage operations. Those of a transient open are lookups of the node.
+fn issuer(node: &Node, open: &LocalOpen) -> Issuer {
+    match open.open.is_transient() {
+        true => node.issuer(),
+        false => node.issuer().for_open(open.open.open, open.open.generation),
     }
 }
 
@@ -211,8 +219,11 @@ impl<'a> Trail<'a> {
         Trail { node, open, begun: node.clock.boot(), tried: None, looks: 0 }
     }
 
-    /// The place of the file in this node's replica.
+    /// The place of the file in this node's replica. The file of a transient open is only sought where it was found.
     fn place(&mut self) -> Result<vfs::FileRef, Unreached> {
+        if self.open.open.is_transient() {
+            return Ok(places::of_file(&self.open.state.lock().place, self.open.file)?);
+        }
         let state = self.node.cluster.state();
         let found = state.open_at(self.open.open).ok_or(GateError::Closed)?;
         if self.tried.as_ref() != Some(&found.place) {
@@ -226,7 +237,7 @@ impl<'a> Trail<'a> {
     /// Returns once another lookup is worthwhile. Otherwise returns the error, which is final.
     async fn follow(&mut self, error: VfsError) -> Result<(), Unreached> {
         let error = Unreached::Storage(error);
-        if !error.is_gone() {
+        if !error.is_gone() || self.open.open.is_transient() {
             return Err(error);
         }
         self.node.cluster.read_index().await.map_err(|why| Unreached::Failed(why.into()))?;

@@ -340,7 +340,8 @@ impl Gate {
 
     fn check_generation(&self, open: OpenRef) -> Result<(), GateError> {
         let state = self.cluster.state();
-        if rights::owns(&state, open, self.cluster.life()) {
+        // No other node can take over a transient open.
+        if open.is_transient() || rights::owns(&state, open, self.cluster.life()) {
             Ok(())
         } else if state.open(open.open).is_none() {
             Err(GateError::Closed)

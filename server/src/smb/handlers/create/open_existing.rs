@@ -1,7 +1,8 @@
-//! Opens an existing file without changing its content, by one command.
+//! Opens an existing file without changing its content, by one command. A transient open needs none.
 
 use holdfast_cluster::command::{Command, OpenTerms, Place};
 use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::state::TransientOpen;
 use holdfast_cluster::version::DELEGATION;
 
 use super::open_path::Attempt;
@@ -38,6 +39,12 @@ pub(super) async fn run(
         place: found.place.clone(),
         directory: found.stat.kind == FileKind::Directory,
     };
+    if let Some(open) = TransientOpen::of(&command).filter(|_| ctx.info.queried_and_closed)
+        && ctx.node.cluster.allows_transient(&command).await?
+    {
+        let grant = open.grant(ctx.node.next_volatile());
+        return Box::pin(register_open::finish(ctx, grant, plan.answers)).await;
+    }
     let repeatable = plan.terms.create_guid.is_some();
     match app_instance::decide(ctx, command, repeatable).await? {
         Settled::Refused(Refusal::PlaceChanged) => Ok(Attempt::LookAgain),

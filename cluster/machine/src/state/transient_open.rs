@@ -1,0 +1,99 @@
+//! Transient opens: they only read attributes, and the compound that opens them closes them again.
+//!
+//! Such an open excludes no other one, and its client holds no handle between two requests. No state records it. It counts
+//! as opened and closed at the moment at which a current state shows that nothing stands in its way.
+
+use holdfast_proto::types::{AccessMask, CreateAction, CreateOptions, FileKey, OpenId};
+
+use super::{Contender, Contention, FileState, ShareMode, State, limits};
+use crate::command::{Command, Durability, NodeLife, OpenRef, OpenTerms, Place};
+use crate::outcome::{Barrier, OpenGrant};
+use crate::planted::{self, PlantedBug};
+
+/// The most access that a transient open has.
+const ACCESS_MAX: AccessMask = AccessMask(
+    AccessMask::READ_ATTRIBUTES.0
+        | AccessMask::READ_EA.0
+        | AccessMask::READ_CONTROL.0
+        | AccessMask::SYNCHRONIZE.0,
+);
+
+/// An [`Command::OpenFile`] that asks for no more than a transient open gives.
+#[derive(Clone, Copy, Debug)]
+pub struct TransientOpen<'c> {
+    pub terms: &'c OpenTerms,
+    pub file: FileKey,
+    pub place: &'c Place,
+    directory: bool,
+}
+
+impl<'c> TransientOpen<'c> {
+    /// None if the command asks for something that has to be recorded, or opens a stream.
+    pub fn of(command: &'c Command) -> Option<TransientOpen<'c>> {
+        let Command::OpenFile { terms, file, place, directory } = command else { return None };
+        let is_enough = ACCESS_MAX.contains(terms.access)
+            && !terms.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+            && terms.durability == Durability::None
+            && terms.lease.is_none()
+            && terms.oplock == 0
+            && terms.app_instance.is_none()
+            && !place.is_stream();
+        is_enough.then_some(TransientOpen { terms, file: *file, place, directory: *directory })
+    }
+
+    /// The open as its response describes it. `number` distinguishes the transient opens of one node.
+    pub fn grant(self, number: u64) -> OpenGrant {
+        let terms = self.terms;
+        OpenGrant {
+            open: OpenRef { open: OpenId(limits::OPEN_ID_END + number), generation: 1 },
+            file: self.file,
+            place: self.place.clone(),
+            directory: self.directory,
+            share: terms.share,
+            action: CreateAction::Opened,
+            access: terms.access,
+            share_access: terms.share_access,
+            create_options: terms.create_options,
+            durability: Durability::None,
+            create_guid: None,
+            lease: None,
+            oplock: 0,
+            channel_sequence: terms.channel_sequence,
+            attached: false,
+            barrier: Barrier::default(),
+            search: None,
+            position: 0,
+            mode: 0,
+        }
+    }
+}
+
+impl OpenRef {
+    /// True for a [`TransientOpen`]. Its id is higher than all that a state gives out.
+    pub fn is_transient(self) -> bool {
+        self.open.0 >= limits::OPEN_ID_END
+    }
+}
+
+impl State {
+    /// True if the command of `open` would be granted at once, and would break no lease. False if it would be refused or
+    /// would wait, or if only another node than that of `life` knows.
+    pub fn allows_transient(&self, life: NodeLife, open: TransientOpen<'_>) -> bool {
+        let TransientOpen { terms, file, place, .. } = open;
+        let delegation = self.delegated_at(place, Some(file)).and_then(|dir| self.delegation(dir));
+        let is_known_here = delegation.is_none_or(|delegation| delegation.holder == life)
+            || planted::is(PlantedBug::TransientOpenIgnoresHolder);
+        let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
+        let contender = Contender { lease: None, mode, overwrites: false };
+        let (reachable, doomed) = (|lease| self.is_reachable(lease), |life| self.is_doomed(life));
+        let is_free = |state: &FileState| {
+            !state.is_deleted_at(place)
+                && !state.is_overwritten()
+                && state.contend(&contender, &reachable, &doomed) == Contention::default()
+        };
+        is_known_here
+            && self.share(terms.share).is_some()
+            && self.name_in_use(place).is_none()
+            && self.file(file).is_none_or(is_free)
+    }
+}

@@ -1,0 +1,50 @@
+//! A persistent open is in the log before its client gets the response, also where a node decides alone.
+
+use std::collections::BTreeSet;
+
+use holdfast_proto::types::OpenId;
+
+use super::Checker;
+use crate::event::{At, ClientEvent, Event};
+
+#[derive(Default)]
+pub struct RecordedFirst {
+    recorded: BTreeSet<OpenId>,
+}
+
+impl Checker for RecordedFirst {
+    fn name(&self) -> &'static str {
+        "recorded first"
+    }
+
+    fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+        match event {
+            Event::OpenMade { open } => drop(self.recorded.insert(*open)),
+            Event::Client { client, event: ClientEvent::Opened { open, timeout: Some(_), .. } }
+                if !self.recorded.contains(open) =>
+            {
+                return Err(format!("{client:?} has {open} persistently, which is in no log"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::*;
+    use super::*;
+
+    #[test]
+    fn a_persistent_open_that_is_not_in_the_log_is_detected() {
+        let judged = |open, timeout| {
+            let events =
+                [(1, Event::OpenMade { open: OpenId(9) }), (2, opened(1, 1, open, timeout))];
+            judge(&mut RecordedFirst::default(), &events)
+        };
+        assert!(judged(9, Some(1000)).is_ok());
+        assert!(judged(8, Some(1000)).is_err());
+        assert!(judged(8, None).is_ok(), "nothing was promised");
+    }
+}
