@@ -51,6 +51,13 @@ pub const CREDITS_MAX_UNAUTHENTICATED: u16 = 16;
 /// count under [`ASYNC_CHARGES_MAX`] instead.
 pub const CHARGES_IN_FLIGHT_MAX: u32 = 1024;
 
+/// Credit charges of the requests that a node works on, from which on it counts as overloaded: 128 MiB of data.
+pub const NODE_CHARGES_MAX: u32 = 2048;
+
+/// The credits that an overloaded node leaves to each client. Some clients fail instead of waiting if they have too few
+/// for a request of the largest size.
+pub const CREDITS_MIN_OVERLOADED: u32 = 2 * MAX_IO_SIZE / CREDIT_UNIT;
+
 /// The most credit charges of requests of one connection that wait after an interim response. These
 /// requests keep their data in memory, for example that of a WRITE that waits for a lease break.
 pub const ASYNC_CHARGES_MAX: u32 = 1024;

@@ -144,12 +144,11 @@ impl ConnectionCore {
         Err(Violation::MessageId { id, charge })
     }
 
-    /// Credits for the response to a request that asked for `requested`.
-    pub fn grant(&mut self, requested: u16) -> u16 {
-        let limit = if self.authenticated {
-            limits::CREDITS_MAX
-        } else {
-            limits::CREDITS_MAX_UNAUTHENTICATED
+    /// Credits for the response to a request that asked for `requested`. The client is left with at most `unused_max`.
+    pub fn grant(&mut self, requested: u16, unused_max: u16) -> u16 {
+        let limit = match self.authenticated {
+            true => unused_max,
+            false => limits::CREDITS_MAX_UNAUTHENTICATED,
         };
         self.window.grant(requested, limit)
     }

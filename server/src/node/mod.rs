@@ -40,7 +40,7 @@ use crate::node::active_work::ActiveWork;
 use crate::node::caching::breaks::Breaks;
 use crate::node::change_listeners::ChangeListeners;
 use crate::node::change_notify::Watches;
-use crate::node::connection::{Connection, ConnectionId};
+use crate::node::connection::{Connection, ConnectionId, NodeLoad};
 use crate::node::faults::FaultPort;
 use crate::node::lost_nodes::LostNodes;
 use crate::node::opens::descriptors::Descriptors;
@@ -89,6 +89,7 @@ pub struct Node {
     /// Clients of other nodes that want to be told when their node is lost.
     pub witness: Witness,
     connections: Mutex<BTreeMap<ConnectionId, Arc<Connection>>>,
+    load: Arc<NodeLoad>,
     next_connection: AtomicU64,
     next_volatile: AtomicU64,
     next_session: AtomicU32,
@@ -141,6 +142,7 @@ impl Node {
             random,
             sessions: SessionTable::default(),
             connections: Mutex::default(),
+            load: Arc::default(),
             next_connection: AtomicU64::new(1),
             next_volatile: AtomicU64::new(1),
             next_session: AtomicU32::new(1),
@@ -294,7 +296,7 @@ impl Node {
             oldest.close("no user has logged on, and a new connection needs its place");
         }
         let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
-        let connection = Arc::new(Connection::new(id, peer, path));
+        let connection = Arc::new(Connection::new(id, peer, path, Arc::clone(&self.load)));
         connections.insert(id, connection.clone());
         Some(connection)
     }

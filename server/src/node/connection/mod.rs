@@ -4,6 +4,7 @@
 //! read, the connection is closed before the server runs out of memory.
 
 mod exchanges;
+mod load;
 #[cfg(test)]
 mod tests;
 mod unacked_timeout;
@@ -30,6 +31,7 @@ use crate::limits;
 use crate::node::request::Pending;
 use crate::node::session::Session;
 pub(crate) use exchanges::Parked;
+pub use load::NodeLoad;
 use unacked_timeout::UnackedTimeout;
 
 /// Maximum number of a connection's users that the log names.
@@ -91,6 +93,7 @@ pub struct Connection {
     /// Kinds of misuse that were logged already, as bits.
     misuses: AtomicU32,
     requests: Mutex<Requests>,
+    load: Arc<NodeLoad>,
     outbox: Mutex<Outbox>,
     /// Wakes the writer when something was queued.
     queued: Notify,
@@ -115,11 +118,33 @@ struct Requests {
     charges: u32,
     /// Credit charges of the requests that got an interim response.
     asynchronous: u32,
+    /// The requests that got an interim response because they wait for other clients.
+    waiting: BTreeSet<u64>,
+    /// Credit charges of all other requests. They count for the [`NodeLoad`].
+    working: u32,
+}
+
+impl Requests {
+    fn set_working(&mut self, charges: u32, load: &NodeLoad) {
+        load.note(std::mem::replace(&mut self.working, charges), charges);
+    }
+}
+
+impl Drop for Connection {
+    /// Requests stay registered if their frame broke the protocol, or their handler panicked.
+    fn drop(&mut self) {
+        self.requests.get_mut().set_working(0, &self.load);
+    }
 }
 
 impl Connection {
     /// A connection that was just accepted.
-    pub fn new(id: ConnectionId, peer: String, path: Option<ClientPath>) -> Connection {
+    pub fn new(
+        id: ConnectionId,
+        peer: String,
+        path: Option<ClientPath>,
+        load: Arc<NodeLoad>,
+    ) -> Connection {
         Connection {
             id,
             peer,
@@ -130,6 +155,7 @@ impl Connection {
             logon_failures: AtomicU32::new(0),
             misuses: AtomicU32::new(0),
             requests: Mutex::default(),
+            load,
             outbox: Mutex::default(),
             queued: Notify::new(),
             room: Notify::new(),
@@ -242,11 +268,13 @@ impl Connection {
     }
 
     /// Waits until another request may be read: few enough requests run, and few enough bytes wait
-    /// for the socket. Only the reader may call this.
+    /// for the socket. A connection without a running request never waits for other connections. Only the reader may
+    /// call this.
     pub(crate) async fn wait_room(&self) {
         loop {
             let written = self.outbox.lock().bytes <= limits::OUTBOX_PAUSE;
-            let idle = self.requests.lock().charges < limits::CHARGES_IN_FLIGHT_MAX;
+            let most = self.load.share().unwrap_or(u32::MAX).min(limits::CHARGES_IN_FLIGHT_MAX);
+            let idle = self.requests.lock().charges < most;
             if (written && idle) || self.is_closed() {
                 return;
             }
@@ -260,13 +288,15 @@ impl Connection {
         let pending = Arc::new(Pending::new(request.charge()));
         let mut requests = self.requests.lock();
         requests.charges += pending.charge;
+        let working = requests.working + pending.charge;
+        requests.set_working(working, &self.load);
         requests.pending.insert(request.header.message_id, pending.clone());
         Ok(pending)
     }
 
     /// Counts a request as asynchronous, before its interim response is sent. False if too many
     /// requests of the connection wait already.
-    pub(crate) fn go_async(&self, pending: &Pending) -> bool {
+    pub(crate) fn go_async(&self, header: &Header, pending: &Pending) -> bool {
         let charge = pending.charge;
         let mut requests = self.requests.lock();
         if requests.asynchronous + charge > limits::ASYNC_CHARGES_MAX {
@@ -274,6 +304,11 @@ impl Connection {
         }
         requests.asynchronous += charge;
         requests.charges -= charge;
+        if pending.is_waiting() {
+            requests.waiting.insert(header.message_id);
+            let working = requests.working - charge;
+            requests.set_working(working, &self.load);
+        }
         drop(requests);
         self.room.notify_one();
         true
@@ -287,6 +322,10 @@ impl Connection {
             requests.asynchronous -= pending.charge;
         } else {
             requests.charges -= pending.charge;
+        }
+        if !requests.waiting.remove(&header.message_id) {
+            let working = requests.working - pending.charge;
+            requests.set_working(working, &self.load);
         }
         drop(requests);
         self.room.notify_one();
@@ -304,9 +343,14 @@ impl Connection {
         }
     }
 
-    /// Number of credits that a response grants, at most `requested`.
+    /// Number of credits that a response grants, at most `requested`. An overloaded node grants none until the unused
+    /// credits and the running requests of the client are within its share.
     pub(crate) fn grant(&self, requested: u16) -> u16 {
-        self.core.lock().grant(requested)
+        let unused_max = self.load.share().and_then(|share| {
+            let window = share.max(limits::CREDITS_MIN_OVERLOADED);
+            u16::try_from(window.saturating_sub(self.requests.lock().working)).ok()
+        });
+        self.core.lock().grant(requested, unused_max.unwrap_or(limits::CREDITS_MAX))
     }
 
     /// Adds a response to the preauthentication hashes if it belongs there ([MS-SMB2] 3.3.5.4,

@@ -1,7 +1,8 @@
-//! Limits of one connection: bytes in its outbox, running requests, waiting requests.
+//! Limits of a connection: bytes in its outbox, running requests, waiting requests, its share of an overloaded node.
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use holdfast_proto::crypto::SigningAlgorithm;
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::Dialect;
@@ -22,6 +23,43 @@ fn negotiated() -> Negotiated {
     }
 }
 
+fn accepted(load: &Arc<NodeLoad>) -> Connection {
+    Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::clone(load))
+}
+
+/// A connection whose client has all the credits that it can get.
+fn logged_on(load: &Arc<NodeLoad>) -> Connection {
+    let connection = accepted(load);
+    connection.core(|core| {
+        core.set_negotiated(negotiated(), None, &[]);
+        core.set_authenticated();
+    });
+    while connection.grant(64) > 0 {}
+    connection
+}
+
+/// Begins a READ of 1 MiB, the client's request with this number.
+fn begin_read(connection: &Connection, number: u64) -> (Header, Arc<Pending>) {
+    let header = Header { credit_charge: 16, ..Header::request(Opcode::READ, number * 16) };
+    let mut request =
+        Inbound { header, message: Bytes::new(), protection: InboundProtection::Clear };
+    (header, connection.begin(&mut request).unwrap())
+}
+
+fn has_room(connection: &Connection) -> bool {
+    connection.wait_room().now_or_never().is_some()
+}
+
+/// Two connections that together overload their node, with their requests.
+fn overload(load: &Arc<NodeLoad>) -> [(Connection, Vec<(Header, Arc<Pending>)>); 2] {
+    [(); 2].map(|()| {
+        let connection = logged_on(load);
+        let reads = u64::from(limits::NODE_CHARGES_MAX / 32);
+        let reads = (0..reads).map(|number| begin_read(&connection, number)).collect();
+        (connection, reads)
+    })
+}
+
 fn frame(bytes: usize) -> OutboundFrame {
     let pieces = vec![Bytes::from(vec![0; bytes])];
     OutboundFrame { pieces, about: Vec::new(), written: None }
@@ -29,7 +67,7 @@ fn frame(bytes: usize) -> OutboundFrame {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_loses_its_connection() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+    let connection = accepted(&Arc::default());
     let mut queued = 0;
     while connection.enqueue(frame(limits::FRAME_MAX)).is_ok() {
         queued += limits::FRAME_MAX;
@@ -42,7 +80,7 @@ async fn a_client_that_does_not_read_loses_its_connection() {
 
 #[tokio::test]
 async fn reading_pauses_while_the_outbox_is_full() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+    let connection = accepted(&Arc::default());
     connection.wait_room().await;
     connection.enqueue(frame(limits::OUTBOX_PAUSE + 1)).unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(10), connection.wait_room());
@@ -54,27 +92,23 @@ async fn reading_pauses_while_the_outbox_is_full() {
 
 #[test]
 fn requests_with_interim_responses_are_limited_by_their_charges() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
-    let large = Pending::new(128);
+    let connection = accepted(&Arc::default());
+    let (header, large) = (Header::request(Opcode::WRITE, 0), Pending::new(128));
     connection.requests.lock().charges = 9 * 128;
+    connection.requests.lock().set_working(9 * 128, &connection.load);
     let mut waiting = 0;
-    while connection.go_async(&large) {
+    while connection.go_async(&header, &large) {
         waiting += 128;
     }
     assert_eq!(waiting, limits::ASYNC_CHARGES_MAX);
     assert_eq!(connection.requests.lock().charges, 128, "it runs on as it did");
-    connection.finish(&Header::request(Opcode::WRITE, 0), &large, true);
-    assert!(connection.go_async(&large));
+    connection.finish(&header, &large, true);
+    assert!(connection.go_async(&header, &large));
 }
 
 #[tokio::test]
 async fn reading_is_limited_by_the_size_of_running_requests() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
-    connection.core(|core| {
-        core.set_negotiated(negotiated(), None, &[]);
-        core.set_authenticated();
-        while core.grant(64) > 0 {}
-    });
+    let connection = logged_on(&Arc::default());
     let mut held = Vec::new();
     // Each has CreditCharge 1 and eight times the bytes that it pays for.
     for id in 0..u64::from(limits::CHARGES_IN_FLIGHT_MAX / 8) {
@@ -93,7 +127,7 @@ async fn reading_is_limited_by_the_size_of_running_requests() {
 
 #[test]
 fn unfinished_authentications_are_limited_and_expire() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+    let connection = accepted(&Arc::default());
     for id in 0..limits::EXCHANGES_PER_CONNECTION_MAX as u64 {
         assert!(!connection.is_full_of_sessions());
         let since = Duration::from_secs(id);
@@ -111,10 +145,58 @@ fn unfinished_authentications_are_limited_and_expire() {
 
 #[tokio::test]
 async fn a_notification_on_a_closed_connection_is_not_sent() {
-    let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+    let connection = accepted(&Arc::default());
     let sending = connection.notify(Bytes::from_static(b"break"));
     let closing = async { connection.close("test") };
     let (sent, ()) = tokio::join!(sending, closing);
     assert_eq!(sent, Err(ConnectionGone));
     assert_eq!(connection.notify(Bytes::new()).await, Err(ConnectionGone));
+}
+
+#[test]
+fn an_overloaded_node_reads_no_more_than_its_share_from_each_connection() {
+    let load = Arc::default();
+    let (third, modest) = (logged_on(&load), logged_on(&load));
+    let others = overload(&load);
+    let mut reads = 0;
+    while has_room(&third) {
+        begin_read(&third, reads);
+        reads += 1;
+    }
+    assert_eq!(reads, u64::from(limits::NODE_CHARGES_MAX.div_ceil(3 * 16)));
+    assert!(has_room(&modest));
+    drop(others);
+    assert!(has_room(&third), "the node is not overloaded any more");
+}
+
+#[test]
+fn an_overloaded_node_withholds_credits_down_to_the_share_of_a_client() {
+    let load = Arc::default();
+    let client = logged_on(&load);
+    let others = overload(&load);
+    let mut credits = u32::from(limits::CREDITS_MAX);
+    for number in 0..1000 {
+        let (header, pending) = begin_read(&client, number);
+        client.finish(&header, &pending, false);
+        credits = credits - 16 + u32::from(client.grant(64));
+    }
+    assert_eq!(credits, limits::NODE_CHARGES_MAX / 2);
+    assert_eq!(client.grant(64), 0);
+    drop(others);
+    assert_eq!(client.grant(64), 64);
+}
+
+#[test]
+fn slow_requests_count_as_load_but_those_that_wait_for_other_clients_do_not() {
+    let load = Arc::default();
+    let [(connection, reads), _other] = overload(&load);
+    let [(slow, is_slow), (waiting, is_waiting)] = [&reads[0], &reads[1]];
+    assert!(connection.go_async(slow, is_slow) && load.share().is_some());
+    is_waiting.will_wait();
+    assert!(connection.go_async(waiting, is_waiting) && load.share().is_none());
+    begin_read(&connection, reads.len() as u64);
+    connection.finish(waiting, is_waiting, true);
+    assert!(load.share().is_some());
+    connection.finish(slow, is_slow, true);
+    assert!(load.share().is_none());
 }

@@ -31,6 +31,11 @@ impl Pending {
         self.waiting.raise();
     }
 
+    /// True once the handler has announced that it waits.
+    pub fn is_waiting(&self) -> bool {
+        self.waiting.is_raised()
+    }
+
     /// Waits until the handler has announced that it waits.
     pub async fn waiting(&self) {
         self.waiting.wait().await;

@@ -132,10 +132,8 @@ impl<R: AsyncRead + Unpin> Reading<'_, R> {
         let connection = self.connection;
         match open_frame(frame, |session| connection.security(session))? {
             Frame::Smb1Negotiate(request) => {
-                let credits = connection.core(|core| {
-                    core.admit_smb1_negotiate()?;
-                    Ok::<_, Violation>(core.grant(1))
-                })?;
+                connection.core(|core| core.admit_smb1_negotiate())?;
+                let credits = connection.grant(1);
                 let answer = negotiate::answer_smb1(self.node, connection, &request, credits);
                 let (header, response) = answer.ok_or(Stop::OldDialects)?;
                 for pieces in
@@ -356,7 +354,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_connections_without_a_logon_have_an_idle_timeout() {
-        let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+        let connection = Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::default());
         let (mut client, mut reader) = tokio::io::duplex(64);
         let short = Duration::from_millis(30);
         let (deadline, mut arrived) = (Instant::now() + short, BytesMut::new());
@@ -369,7 +367,7 @@ mod tests {
         let (frame, ()) = tokio::join!(reading, logs_on);
         assert_eq!(frame.unwrap()[..], [7]);
 
-        let stranger = Connection::new(ConnectionId(2), "test".to_owned(), None);
+        let stranger = Connection::new(ConnectionId(2), "test".to_owned(), None, Arc::default());
         let deadline = Instant::now() + short;
         let frame = read_frame(&mut reader, &mut arrived, &stranger, deadline).await;
         assert!(matches!(frame, Err(Stop::NobodyLoggedOn)));
@@ -377,7 +375,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_frame_has_an_allocation_of_its_own() {
-        let connection = Connection::new(ConnectionId(1), "test".to_owned(), None);
+        let connection = Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::default());
         connection.core(|core| core.set_authenticated());
         let lengths = [8 << 20, 120, 64, 0, 100_000, 120];
         let sent: Vec<u8> = lengths
