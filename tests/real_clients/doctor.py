@@ -142,14 +142,15 @@ def measured_by_clients(cluster):
     must(done.returncode == 0, "everything is measured", done)
     told = json.loads(done.stdout)
     must(told["dialect"] == "3.1.1" and told["continuously_available"], "what was measured", told)
-    must(len(told["measurements"]) == 9, "nothing is left out", told)
+    must(len(told["measurements"]) == 14, "nothing is left out", told)
     for one in told["measurements"]:
         figures = ["operations_per_second", "median_microseconds", "p99_microseconds"]
         figures += ["bytes_per_second"] * (one["name"] in ("read", "write"))
         must(all(one[figure] > 0 for figure in figures), f"«{one['name']}» is measured", one)
     one_server = f"{cluster.address(1)}:{cluster.port}"
-    signed = bench(one_server, *small, "--only", "stat", "--cmac", "--json")
+    signed = bench(one_server, *small, "--only", "stat,temp", "--cmac", "--folder-per-client", "--json")
     must('"signing": "AES-CMAC"' in signed.stdout, "the signature is chosen", signed)
+    must(signed.returncode == 0, "clients work in folders of their own", signed)
     volume = cluster.dir / "cluster" / "volume"
     must(not list(volume.glob("holdfast-bench*")), "nothing is left on the share", os.listdir(volume))
 

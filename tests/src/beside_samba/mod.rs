@@ -3,6 +3,8 @@
 //! Both run at the same time, and each measurement takes place on one of them and then on the other. Other load on the
 //! machine therefore affects both.
 
+mod cases;
+mod idle;
 mod samba;
 mod table;
 
@@ -16,41 +18,40 @@ use crate::client::Account;
 use crate::cluster::{Cluster, Kind, Settings, program};
 use crate::failover::machine::Machine;
 use crate::json::field;
+use cases::{Case, Figure};
 use samba::Samba;
-use table::{HEADINGS, Row};
+use table::{HEADINGS, Round, Row};
 
 /// Text of `beside-samba --help`.
 pub const LONG_ABOUT: &str = "\
 Compare the speed of Holdfast and of Samba on this machine.
 
 Starts a cluster of three nodes and a Samba server, and runs \"holdfast bench\" on one and the other in turn.
-Prints a table with operations or megabytes per second. Needs root and the package \"samba\".
+Prints the table of docs/measurements.md, which takes about ten minutes. --only, --clients, --spread and
+--continuously-available choose other rows instead. Needs root and the package \"samba\".
 
 Exit status: 0 everything was measured, 2 something could not be measured.";
 
 /// Time limit for the cluster to serve.
 const START_LIMIT: Duration = Duration::from_secs(60);
 const NOT_RUN: u8 = 2;
+/// Names of the two shares of each server, and of their folders. Only the second is continuously available.
+const SHARES: [&str; 2] = ["ordinary", "available"];
 
 /// What to compare, and how.
 #[derive(Args, Clone, Debug)]
 pub struct Arguments {
-    /// Measurements of "holdfast bench"
-    #[arg(
-        long,
-        value_name = "NAME",
-        value_delimiter = ',',
-        default_value = "stat,open,create,list,write,read"
-    )]
-    only: Vec<String>,
-    /// Numbers of clients
-    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,8,64", value_parser = clap::value_parser!(u64).range(1..=512))]
-    clients: Vec<u64>,
+    /// Measurements of "holdfast bench" [default: stat,open,create,list,write,read]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    only: Option<Vec<String>>,
+    /// Numbers of clients [default: 1,8,64]
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..=512))]
+    clients: Option<Vec<u64>>,
     /// How often each measurement is repeated
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=100))]
     rounds: u64,
     /// Time for each measurement in seconds
-    #[arg(long, value_name = "S", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, value_name = "S", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// Spread the clients over the three nodes. They work in one folder
     #[arg(long)]
@@ -58,6 +59,21 @@ pub struct Arguments {
     /// Use a continuously available share, and have Samba confirm only what is on the disk
     #[arg(long)]
     continuously_available: bool,
+}
+
+impl Arguments {
+    /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
+    fn chosen(&self) -> Option<Vec<Case>> {
+        let (is_spread, is_available) = (self.spread, self.continuously_available);
+        if self.only.is_none() && self.clients.is_none() && !is_spread && !is_available {
+            return None;
+        }
+        let usual = ["stat", "open", "create", "list", "write", "read"].map(str::to_owned);
+        let clients = self.clients.as_deref().unwrap_or(&[1, 8, 64]);
+        let case =
+            |name: &String| Case { is_spread, is_available, ..Case::new(name, name, clients) };
+        Some(self.only.as_deref().unwrap_or(&usual).iter().map(case).collect())
+    }
 }
 
 /// Runs `holdfast-tests beside-samba`.
@@ -78,8 +94,8 @@ pub fn main(arguments: Arguments) -> ExitCode {
 
 /// A server as `holdfast bench` reaches it.
 struct Server {
-    /// Address and share.
-    target: String,
+    /// Address and port of each node.
+    nodes: Vec<String>,
     account: Account,
 }
 
@@ -88,29 +104,27 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
     let settings = Settings { program: program()?, nodes: 3, account: account.clone() };
     let cluster = Cluster::start(settings, Kind::Plain).await?;
     cluster.whole(START_LIMIT).await?;
-    if !arguments.continuously_available {
-        let words = ["share", "set", &account.share, "--not-continuously-available"];
-        cluster.administer(1, &words).await?;
-    }
-    let samba =
-        Samba::start(&cluster.folder().join("samba"), arguments.continuously_available).await?;
-    let nodes = cluster.nodes().take(if arguments.spread { 3 } else { 1 });
-    let nodes: Vec<String> = nodes.map(|node| cluster.address(node).to_string()).collect();
-    let holdfast = Server { target: format!("//{}/{}", nodes.join(","), account.share), account };
-    let account = Samba::account();
-    let target = format!("//127.0.0.1:{}/{}", samba.port, account.share);
-    let servers = [Server { target, account }, holdfast];
+    add_shares(&cluster).await?;
+    let samba = Samba::start(&cluster.folder().join("samba"), SHARES).await?;
+    let nodes = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
+    let servers = [
+        Server { nodes: vec![format!("127.0.0.1:{}", samba.port)], account: Samba::account() },
+        Server { nodes, account },
+    ];
 
-    println!("{}\n\n{HEADINGS}", Machine::look(cluster.folder())?);
+    println!("{}.", Machine::look(cluster.folder())?);
+    let chosen = arguments.chosen();
+    if chosen.is_none() {
+        println!("{}", idle::measure(&cluster, cluster.leader(START_LIMIT).await?).await?);
+    }
+    println!("\n{HEADINGS}");
     let mut failed = 0;
-    for measurement in &arguments.only {
-        for clients in &arguments.clients {
-            match measure_in_turn(arguments, &servers, measurement, *clients) {
-                Ok(row) => println!("{row}"),
-                Err(reason) => {
-                    println!("| {measurement} | {clients} | failed: {reason} |");
-                    failed += 1;
-                }
+    for case in &chosen.unwrap_or_else(cases::all) {
+        match measure_in_turn(arguments, &servers, case) {
+            Ok(row) => println!("{row}"),
+            Err(reason) => {
+                println!("| {} | failed: {reason} |", case.title);
+                failed += 1;
             }
         }
     }
@@ -119,31 +133,45 @@ async fn compare(arguments: &Arguments) -> Result<(), String> {
     if failed > 0 { Err(format!("measurements that failed: {failed}")) } else { Ok(()) }
 }
 
-fn measure_in_turn(
-    arguments: &Arguments,
-    [samba, holdfast]: &[Server; 2],
-    measurement: &str,
-    clients: u64,
-) -> Result<Row, String> {
-    let mut row = Row::new(measurement, clients);
-    for _ in 0..arguments.rounds {
-        let of_samba = measure(arguments, samba, measurement, clients)?;
-        row.add([of_samba, measure(arguments, holdfast, measurement, clients)?]);
+async fn add_shares(cluster: &Cluster) -> Result<(), String> {
+    for (share, options) in SHARES.into_iter().zip([&["--not-continuously-available"][..], &[]]) {
+        let folder = cluster.volume().join(share);
+        std::fs::create_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        cluster
+            .administer(1, &[&["share", "add", share, "--path", share], options].concat())
+            .await?;
     }
-    Ok(row)
+    Ok(())
 }
 
-/// Operations per second, or bytes per second if the measurement transfers data.
+fn measure_in_turn<'c>(
+    arguments: &Arguments,
+    [samba, holdfast]: &[Server; 2],
+    case: &'c Case,
+) -> Result<Row<'c>, String> {
+    let round = |clients| {
+        let samba = measure(arguments, samba, case, clients)?;
+        let holdfast = measure(arguments, holdfast, case, clients)?;
+        Ok(Round { samba, holdfast: holdfast.ok_or("Holdfast does not offer it on this share")? })
+    };
+    let rounds = |clients: &u64| (0..arguments.rounds).map(|_| round(*clients)).collect();
+    Ok(Row { case, rounds: case.clients.iter().map(rounds).collect::<Result<_, String>>()? })
+}
+
+/// The figure of a case. None if the server does not offer what it measures.
 fn measure(
     arguments: &Arguments,
     server: &Server,
-    what: &str,
+    case: &Case,
     clients: u64,
-) -> Result<f64, String> {
+) -> Result<Option<f64>, String> {
+    let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
+    let target = format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_available)]);
     let (clients, seconds) = (clients.to_string(), arguments.seconds.to_string());
     let mut bench = Command::new(program()?)
-        .args(["bench", &server.target, "--user", &server.account.user, "--json"])
-        .args(["--only", what, "--clients", &clients, "--seconds", &seconds])
+        .args(["bench", &target, "--user", &server.account.user, "--json"])
+        .args(["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds])
+        .args(&case.options)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -154,8 +182,16 @@ fn measure(
         return Err(format!("holdfast bench does not read the password: {error}"));
     }
     let json = String::from_utf8_lossy(&output.stdout);
-    let rate = |name| field(&json, name)?.parse::<f64>().ok();
-    rate("bytes_per_second").or_else(|| rate("operations_per_second")).ok_or_else(|| {
-        format!("{}: {}", server.target, field(&json, "reason").unwrap_or("no figures"))
-    })
+    if field(&json, "state") == Some("not offered") {
+        return Ok(None);
+    }
+    let (name, unit) = match case.figure() {
+        Figure::Rate => ("operations_per_second", 1.0),
+        Figure::Throughput => ("bytes_per_second", 1e6),
+        Figure::Latency => ("median_microseconds", 1e3),
+    };
+    match field(&json, name).and_then(|value| value.parse::<f64>().ok()) {
+        Some(value) => Ok(Some(value / unit)),
+        None => Err(format!("{target}: {}", field(&json, "reason").unwrap_or("no figures"))),
+    }
 }

@@ -28,19 +28,25 @@ pub struct Samba {
 impl Samba {
     /// The only user. Samba needs an account of the host for each of its users.
     pub fn account() -> Account {
-        let [user, password, share] = ["root", "a password", "demo"].map(str::to_owned);
-        Account { user, password, share }
+        Account {
+            user: "root".to_owned(),
+            password: "a password".to_owned(),
+            ..Account::of_runners()
+        }
     }
 
-    /// Starts Samba. Everything that it writes is in `folder`. `is_stable`: it confirms only what is on the disk.
-    pub async fn start(folder: &Path, is_stable: bool) -> Result<Samba, String> {
+    /// Starts Samba. Everything that it writes is in `folder`. On the second of its `shares`, it confirms only what
+    /// is on the disk.
+    pub async fn start(folder: &Path, shares: [&str; 2]) -> Result<Samba, String> {
         let at = |error: std::io::Error| format!("{}: {error}", folder.display());
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(at)?;
         let port = listener.local_addr().map_err(at)?.port();
         drop(listener);
-        fs::create_dir_all(folder.join("share")).map_err(at)?;
+        for share in shares {
+            fs::create_dir_all(folder.join(share)).map_err(at)?;
+        }
         let file = folder.join("smb.conf");
-        fs::write(&file, settings(folder, port, is_stable)).map_err(at)?;
+        fs::write(&file, settings(folder, port, shares)).map_err(at)?;
         add_user(&file)?;
         let child = Command::new("smbd")
             .args(["--foreground", "--no-process-group", "--configfile"])
@@ -83,9 +89,16 @@ impl Drop for Samba {
     }
 }
 
-fn settings(folder: &Path, port: u16, is_stable: bool) -> String {
+fn settings(folder: &Path, port: u16, [ordinary, stable]: [&str; 2]) -> String {
     let home = folder.display();
-    let stable = if is_stable { "yes" } else { "no" };
+    // Samba grants durable handles only without POSIX locks.
+    let share = |name: &str, syncs: &str| {
+        format!(
+            "[{name}]\npath = {home}/{name}\nread only = no\nposix locking = no\n\
+             strict sync = yes\nsync always = {syncs}\n"
+        )
+    };
+    let shares = share(ordinary, "no") + &share(stable, "yes");
     let folders =
         ["private dir", "state directory", "cache directory", "lock directory", "pid directory"]
             .map(|name| format!("{name} = {home}\n"))
@@ -94,8 +107,7 @@ fn settings(folder: &Path, port: u16, is_stable: bool) -> String {
         "[global]\nserver role = standalone server\npassdb backend = tdbsam\n{folders}\
          ncalrpc dir = {home}/ncalrpc\nlog file = {home}/log\nsmb ports = {port}\n\
          interfaces = lo\nbind interfaces only = yes\ndisable netbios = yes\nload printers = no\n\
-         disable spoolss = yes\nprintcap name = /dev/null\n\
-         [demo]\npath = {home}/share\nread only = no\nstrict sync = yes\nsync always = {stable}\n"
+         disable spoolss = yes\nprintcap name = /dev/null\n{shares}"
     )
 }
 

@@ -2,48 +2,57 @@
 
 use std::fmt;
 
+use super::cases::{Case, Figure};
+
 pub const HEADINGS: &str =
     "| measurement | clients | Samba | Holdfast | ratio |\n|---|---:|---:|---:|---:|";
 
-/// Rates of one measurement on both servers.
-pub struct Row {
-    name: String,
-    clients: u64,
-    /// For each round the rates of Samba and of Holdfast.
-    rounds: Vec<[f64; 2]>,
+/// The figures of one round, in the unit of their [`Figure`].
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// None if Samba does not offer what is measured.
+    pub samba: Option<f64>,
+    pub holdfast: f64,
 }
 
-impl Row {
-    pub fn new(name: &str, clients: u64) -> Row {
-        Row { name: name.to_owned(), clients, rounds: Vec::new() }
-    }
+/// A case with its rounds for each number of clients.
+pub struct Row<'c> {
+    pub case: &'c Case,
+    pub rounds: Vec<Vec<Round>>,
+}
 
-    pub fn add(&mut self, rates: [f64; 2]) {
-        self.rounds.push(rates);
-    }
-
-    fn median(&self, value: impl Fn(&[f64; 2]) -> f64) -> f64 {
-        let mut values: Vec<f64> = self.rounds.iter().map(value).collect();
-        values.sort_by(f64::total_cmp);
-        values.get(values.len() / 2).copied().unwrap_or_default()
+impl Row<'_> {
+    /// The median of a value for each number of clients.
+    fn cell(&self, decimals: usize, value: impl Fn(&Round) -> Option<f64>) -> Option<String> {
+        let median = |rounds: &Vec<Round>| {
+            let mut values = rounds.iter().map(&value).collect::<Option<Vec<f64>>>()?;
+            values.sort_by(f64::total_cmp);
+            values.get(values.len() / 2).map(|median| format!("{median:.decimals$}"))
+        };
+        Some(self.rounds.iter().map(median).collect::<Option<Vec<_>>>()?.join(" / "))
     }
 }
 
-impl fmt::Display for Row {
-    /// Shows medians. The ratio is that of a round, because other load changes from one round to the next.
+impl fmt::Display for Row<'_> {
+    /// Shows medians. The ratio is that of a round, because other load changes from one round to the next. Above 1,
+    /// Holdfast is faster.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Row { name, clients, .. } = self;
-        let [samba, holdfast] = [0, 1].map(|server| rate(self.median(|rates| rates[server])));
-        let ratio = self.median(|[samba, holdfast]| holdfast / samba);
-        write!(f, "| {name} | {clients} | {samba} | {holdfast} | {ratio:.2} |")
-    }
-}
-
-/// Operations per second, or megabytes per second: nothing else reaches a million.
-fn rate(value: f64) -> String {
-    match value {
-        1e6.. => format!("{:.0} MB/s", value / 1e6),
-        _ => format!("{value:.0}/s"),
+        let figure = self.case.figure();
+        let (unit, decimals) = match figure {
+            Figure::Rate => ("1/s", 0),
+            Figure::Throughput => ("MB/s", 0),
+            Figure::Latency => ("ms", 2),
+        };
+        let ratio = |round: &Round| match figure {
+            Figure::Latency => Some(round.samba? / round.holdfast),
+            Figure::Rate | Figure::Throughput => Some(round.holdfast / round.samba?),
+        };
+        let samba = self.cell(decimals, |round| round.samba).unwrap_or("not offered".to_owned());
+        let holdfast = self.cell(decimals, |round| Some(round.holdfast)).unwrap_or_default();
+        let ratio = self.cell(2, ratio).unwrap_or_default();
+        let clients: Vec<String> = self.case.clients.iter().map(u64::to_string).collect();
+        let (title, clients) = (&self.case.title, clients.join(" / "));
+        write!(f, "| {title} ({unit}) | {clients} | {samba} | {holdfast} | {ratio} |")
     }
 }
 
@@ -51,15 +60,20 @@ fn rate(value: f64) -> String {
 mod tests {
     use super::*;
 
+    fn row(measurement: &str, clients: &[u64], rounds: &[&[(Option<f64>, f64)]]) -> String {
+        let round = |&(samba, holdfast): &(Option<f64>, f64)| Round { samba, holdfast };
+        let rounds = rounds.iter().map(|rounds| rounds.iter().map(round).collect()).collect();
+        Row { case: &Case::new("it", measurement, clients), rounds }.to_string()
+    }
+
     #[test]
-    fn a_row_shows_medians_of_rates_and_of_ratios() {
-        let mut row = Row::new("open", 8);
-        for rates in [[100.0, 50.0], [400.0, 400.0], [200.0, 180.0]] {
-            row.add(rates);
-        }
-        assert_eq!(row.to_string(), "| open | 8 | 200/s | 180/s | 0.90 |");
-        let mut row = Row::new("read", 1);
-        row.add([2e9, 1e9]);
-        assert_eq!(row.to_string(), "| read | 1 | 2000 MB/s | 1000 MB/s | 0.50 |");
+    fn a_row_shows_medians_of_figures_and_of_ratios() {
+        let three = [(Some(100.0), 50.0), (Some(400.0), 400.0), (Some(200.0), 180.0)];
+        let open = row("open", &[1, 8], &[&three, &[(Some(10.0), 30.0)]]);
+        assert_eq!(open, "| it (1/s) | 1 / 8 | 200 / 10 | 180 / 30 | 0.90 / 3.00 |");
+        let slower = row("lease-break", &[2], &[&[(Some(0.5), 2.0)]]);
+        assert_eq!(slower, "| it (ms) | 2 | 0.50 | 2.00 | 0.25 |");
+        let alone = row("persistent", &[1], &[&[(None, 500.0)]]);
+        assert_eq!(alone, "| it (1/s) | 1 | not offered | 500 |  |");
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use holdfast_proto::msg::create::LeaseContext;
 use holdfast_proto::msg::oplock_break::LeaseBreakNotification;
 use holdfast_proto::types::{LeaseKey, LeaseState};
+use tokio::time::Instant;
 
 /// Contents of a cached block: the stamp that its writer filled it with.
 pub type CachedBlock = u64;
@@ -33,6 +34,8 @@ pub struct Leases {
     known: BTreeMap<LeaseKey, Lease>,
     /// Number of notifications that concerned a lease of this client.
     pub breaks: u64,
+    /// When the last of them arrived.
+    pub last_break: Option<Instant>,
 }
 
 impl Leases {
@@ -60,6 +63,7 @@ impl Leases {
     pub fn broken(&mut self, notification: &LeaseBreakNotification) -> Option<LeaseState> {
         let lease = self.known.get_mut(&notification.lease_key)?;
         self.breaks += 1;
+        self.last_break = Some(Instant::now());
         let epoch = notification.new_epoch;
         if lease.epoch.is_none_or(|known| epoch > known) {
             lease.state = notification.new_lease_state;

@@ -28,16 +28,36 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct Folder {
     pub name: String,
+    /// Each client has its files in a subfolder of its own.
+    pub per_client: bool,
 }
 
 impl Folder {
-    pub fn with_random_name() -> Folder {
-        Folder { name: format!("holdfast-bench-{:08x}", HostRandom.next_u64() as u32) }
+    pub fn with_random_name(per_client: bool) -> Folder {
+        Folder { name: format!("holdfast-bench-{:08x}", HostRandom.next_u64() as u32), per_client }
     }
 
     /// The path of a file in the folder.
     pub fn path(&self, file: impl std::fmt::Display) -> String {
         format!("{}\\{file}", self.name)
+    }
+
+    /// The path of a file that belongs to the client with this number.
+    pub fn path_of(&self, client: usize, kind: &str) -> String {
+        match self.per_client {
+            true => self.path(format_args!("client-{client}\\{kind}")),
+            false => self.path(format_args!("{kind}-{client}")),
+        }
+    }
+
+    /// Creates the subfolders that the clients need and do not have yet.
+    pub async fn prepare(&self, clients: &[Client]) -> Result<(), RequestError> {
+        for (number, client) in clients.iter().enumerate().filter(|_| self.per_client) {
+            let folder = directory(self.path(format_args!("client-{number}")));
+            let folder = CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..folder };
+            client.ask_compound(&and_close(folder)).await?;
+        }
+        Ok(())
     }
 
     pub async fn create(&self, client: &Client) -> Result<(), RequestError> {

@@ -9,7 +9,9 @@ use holdfast_proto::types::SessionId;
 
 use super::client::{Account, Client, RequestError, new_guid};
 use super::folder::Folder;
+use super::lease_breaks::Until;
 use super::load::Load;
+use super::opens::Handle;
 use super::progress::Progress;
 use super::stop::Stop;
 use super::target::Server;
@@ -26,14 +28,24 @@ pub enum Measurement {
     Open,
     /// Read the attributes of files
     Stat,
+    /// Read the attributes of files that are open
+    Query,
     /// Create and delete files
     Create,
+    /// Create temporary files, which are deleted when they are closed
+    Temp,
+    /// Create temporary files with a lease and a durable handle, as Windows does
+    TempDurable,
+    /// Create temporary files with a lease and a persistent handle
+    TempPersistent,
     /// List a large directory
     List,
     /// Open and close files persistently
     Persistent,
     /// Open files while another client caches them
     LeaseBreak,
+    /// As lease-break, but only until the other client is notified
+    LeaseNotice,
     /// Connect again and get back open files
     Reconnect,
 }
@@ -113,19 +125,29 @@ impl Bench {
     pub async fn measure(&self, measurement: Measurement) -> Measured {
         let count = match measurement {
             // Its clients work in pairs.
-            Measurement::LeaseBreak => self.clients.next_multiple_of(2),
+            Measurement::LeaseBreak | Measurement::LeaseNotice => self.clients.next_multiple_of(2),
             _ => self.clients,
         };
         let clients = self.log_on(count).await?;
+        self.folder.prepare(&clients).await?;
         let measured = match measurement {
             Measurement::Write => transfers::write(self, &clients).await,
             Measurement::Read => transfers::read(self, &clients).await,
             Measurement::Open => opens::open(self, &clients).await,
             Measurement::Stat => opens::stat(self, &clients).await,
+            Measurement::Query => opens::query(self, &clients).await,
             Measurement::Create => opens::create(self, &clients).await,
+            Measurement::Temp => opens::temporary(self, &clients, Handle::Plain).await,
+            Measurement::TempDurable => opens::temporary(self, &clients, Handle::Durable).await,
+            Measurement::TempPersistent => {
+                opens::temporary(self, &clients, Handle::Persistent).await
+            }
             Measurement::List => listings::list(self, &clients).await,
             Measurement::Persistent => opens::persistent(self, &clients).await,
-            Measurement::LeaseBreak => lease_breaks::measure(self, &clients).await,
+            Measurement::LeaseBreak => lease_breaks::measure(self, &clients, Until::Opened).await,
+            Measurement::LeaseNotice => {
+                lease_breaks::measure(self, &clients, Until::Notified).await
+            }
             Measurement::Reconnect => reconnects::measure(self, &clients).await,
         };
         // The server then closes what a failed measurement has left open.

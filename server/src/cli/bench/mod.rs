@@ -89,6 +89,9 @@ pub struct BenchArguments {
     /// Measure only this. Can be given several times, or as a list
     #[arg(long, value_name = "NAME", value_enum, value_delimiter = ',')]
     only: Vec<Measurement>,
+    /// Give each client a folder of its own, as in home directories
+    #[arg(long)]
+    folder_per_client: bool,
     /// Encrypt, even if neither server nor share requires it
     #[arg(long)]
     encrypt: bool,
@@ -164,7 +167,7 @@ async fn measure(arguments: &BenchArguments, target: Target, password: String) -
     let bench = Bench {
         servers: target.servers,
         account: Arc::new(account),
-        folder: Folder::with_random_name(),
+        folder: Folder::with_random_name(arguments.folder_per_client),
         clients: arguments.clients as usize,
         duration: arguments.seconds,
         size: arguments.size.min(server.max_read).min(server.max_write),

@@ -1,5 +1,8 @@
 //! Operations on names: open, read attributes, create and delete. Each client has files of its own.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use futures::future::try_join_all;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2};
@@ -7,7 +10,7 @@ use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, QueryInfoRequest};
-use holdfast_proto::types::{AccessMask, FileId};
+use holdfast_proto::types::{AccessMask, CreateOptions, FileId};
 use tokio::time::Instant;
 
 use super::client::{Client, RequestError, and_close, creating, deleting, new_guid, opening};
@@ -19,6 +22,31 @@ pub const KEPT_MILLIS: u32 = 20_000;
 /// Output buffer for the attributes.
 const ATTRIBUTES_BYTES: u32 = 1024;
 
+/// What an open has to survive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Handle {
+    Plain,
+    /// The loss of its connection.
+    Durable,
+    /// The loss of its node.
+    Persistent,
+}
+
+impl Handle {
+    /// Makes a request ask for such a handle.
+    fn of(self, mut request: CreateRequest) -> CreateRequest {
+        let flags = match self {
+            Handle::Plain => return request,
+            Handle::Durable => DurableHandleFlags::NONE,
+            Handle::Persistent => DurableHandleFlags::PERSISTENT,
+        };
+        let durable =
+            DurableHandleRequestV2 { flags, create_guid: new_guid(), timeout: KEPT_MILLIS };
+        request.contexts.durable_request_v2 = Some(durable);
+        request
+    }
+}
+
 /// Creates an empty file for each client, and returns a function that gives its path.
 pub async fn create_files(
     bench: &Bench,
@@ -26,7 +54,7 @@ pub async fn create_files(
     kind: &'static str,
 ) -> Result<impl Fn(usize) -> String + Clone + Send + Sync + 'static, RequestError> {
     let folder = bench.folder.clone();
-    let path = move |client: usize| folder.path(format_args!("{kind}-{client}"));
+    let path = move |client: usize| folder.path_of(client, kind);
     let requests: Vec<_> =
         (0..clients.len()).map(|client| and_close(creating(path(client)))).collect();
     let created = clients.iter().zip(&requests);
@@ -46,16 +74,51 @@ pub async fn persistent(bench: &Bench, clients: &Clients) -> Measured {
         return Err(NoFigures::NotOffered(reason.to_owned()));
     }
     let path = create_files(bench, clients, "persistent").await?;
-    opens_and_closes(bench, clients, move |client| {
-        let mut request = opening(path(client));
-        request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
-            flags: DurableHandleFlags::PERSISTENT,
-            create_guid: new_guid(),
-            timeout: KEPT_MILLIS,
-        });
-        request
-    })
-    .await
+    opens_and_closes(bench, clients, move |client| Handle::Persistent.of(opening(path(client))))
+        .await
+}
+
+/// Creates files that are deleted when they are closed, and closes them. Each has a new name.
+pub async fn temporary(bench: &Bench, clients: &Clients, handle: Handle) -> Measured {
+    let (folder, numbers) = (bench.folder.clone(), Arc::<AtomicU64>::default());
+    let request = move |client: usize| {
+        let number = numbers.fetch_add(1, Ordering::Relaxed);
+        let mut request = creating(folder.path_of(client, &format!("temp-{number}")));
+        request.desired_access |= AccessMask::DELETE;
+        request.create_options |= CreateOptions::DELETE_ON_CLOSE;
+        handle.of(request)
+    };
+    if handle != Handle::Plain {
+        if let Some(reason) = why_not_granted(&clients[0], request(0), handle).await? {
+            return Err(NoFigures::NotOffered(reason.to_owned()));
+        }
+        return opens_and_closes(bench, clients, request).await;
+    }
+    let shared = clients.clone();
+    let operation = move |worker: usize| {
+        let (clients, request) = (shared.clone(), request(worker));
+        async move {
+            let (client, begun) = (&clients[worker], Instant::now());
+            client.close(client.create(request).await?.file_id).await?;
+            Ok(begun.elapsed())
+        }
+    };
+    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+}
+
+/// Tries a request that asks for a durable or persistent handle. Returns the reason if it gets none.
+async fn why_not_granted(
+    client: &Client,
+    request: CreateRequest,
+    handle: Handle,
+) -> Result<Option<&'static str>, RequestError> {
+    if let Some(reason) = why_not_persistent(client).filter(|_| handle == Handle::Persistent) {
+        return Ok(Some(reason));
+    }
+    let lease = new_guid();
+    let opened = client.open_leased(request, lease).await?;
+    client.close_leased(opened.file_id, lease).await?;
+    Ok(opened.contexts.durable_v2.is_none().then_some("the server grants no durable handles"))
 }
 
 /// The reason why a client cannot open files persistently, if there is one.
@@ -92,15 +155,7 @@ pub async fn stat(bench: &Bench, clients: &Clients) -> Measured {
     let path = create_files(bench, clients, "stat").await?;
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let open =
-            CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..opening(path(worker)) };
-        let query = QueryInfoRequest {
-            info_type: InfoType::FILE,
-            file_info_class: FileInformationClass::ALL_INFORMATION.0,
-            output_buffer_length: ATTRIBUTES_BYTES,
-            file_id: FileId::ANY,
-            ..QueryInfoRequest::default()
-        };
+        let (open, query) = (opening_for_attributes(path(worker)), querying(FileId::ANY));
         let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
         let clients = shared.clone();
         async move {
@@ -112,11 +167,45 @@ pub async fn stat(bench: &Bench, clients: &Clients) -> Measured {
     Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
 }
 
+/// Reads the attributes of files that stay open.
+pub async fn query(bench: &Bench, clients: &Clients) -> Measured {
+    let path = create_files(bench, clients, "query").await?;
+    let numbered = clients.iter().enumerate();
+    let opened =
+        numbered.map(|(number, client)| client.create(opening_for_attributes(path(number))));
+    let files: Arc<[FileId]> = try_join_all(opened).await?.iter().map(|it| it.file_id).collect();
+    let shared = clients.clone();
+    let operation = move |worker: usize| {
+        let (clients, query) = (shared.clone(), querying(files[worker]));
+        async move {
+            let begun = Instant::now();
+            clients[worker].ask(query).await?;
+            Ok(begun.elapsed())
+        }
+    };
+    // The files are closed when the clients log off.
+    Ok(repeat(bench.duration, &bench.stop, clients.len(), operation).await?.into())
+}
+
+fn opening_for_attributes(path: String) -> CreateRequest {
+    CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..opening(path) }
+}
+
+fn querying(file_id: FileId) -> QueryInfoRequest {
+    QueryInfoRequest {
+        info_type: InfoType::FILE,
+        file_info_class: FileInformationClass::ALL_INFORMATION.0,
+        output_buffer_length: ATTRIBUTES_BYTES,
+        file_id,
+        ..QueryInfoRequest::default()
+    }
+}
+
 /// Creates files and deletes them, with an open and a close for each.
 pub async fn create(bench: &Bench, clients: &Clients) -> Measured {
     let (shared, folder) = (clients.clone(), bench.folder.clone());
     let operation = move |worker: usize| {
-        let (clients, path) = (shared.clone(), folder.path(format_args!("create-{worker}")));
+        let (clients, path) = (shared.clone(), folder.path_of(worker, "create"));
         async move {
             let (client, begun) = (&clients[worker], Instant::now());
             let created = client.create(creating(path.clone())).await?;

@@ -11,7 +11,7 @@ use super::measurement::{Bench, Figures, Measured, Measurement, NoFigures};
 use crate::cli::json::Json;
 
 /// The headings above [`line`].
-pub const HEADINGS: &str = "MEASUREMENT          RATE      MEDIAN        99 %";
+pub const HEADINGS: &str = "MEASUREMENT             RATE      MEDIAN        99 %";
 
 /// Describes what is measured.
 pub fn introduction(bench: &Bench, logon: &LoggedOn) -> String {
@@ -24,9 +24,10 @@ pub fn introduction(bench: &Bench, logon: &LoggedOn) -> String {
         true => "continuously available",
         false => "not continuously available",
     };
+    let folders = if bench.folder.per_client { " with a folder each" } else { "" };
     format!(
         "Server    {}\nProtocol  SMB {}, {protection}\nShare     {}, {kind}\n\
-         Load      {} clients, {} s for each measurement\n\
+         Load      {} clients{folders}, {} s for each measurement\n\
          Sizes     {} for each read and write, {} files in the directory that is listed\n",
         servers.join(", "),
         dialect(logon),
@@ -56,11 +57,11 @@ pub fn line(measurement: Measurement, measured: &Measured) -> String {
                 None => format!("{}/s", short(per_second(figures))),
             };
             let [median, high] = [50, 99].map(|percent| figures.load.latencies.percentile(percent));
-            format!("{name:<12}{rate:>13}{:>12}{:>12}", millis(median), millis(high))
+            format!("{name:<15}{rate:>13}{:>12}{:>12}", millis(median), millis(high))
         }
-        Err(NoFigures::NotOffered(reason)) => format!("{name:<12}  not offered: {reason}"),
+        Err(NoFigures::NotOffered(reason)) => format!("{name:<15}  not offered: {reason}"),
         Err(NoFigures::Failed(reason) | NoFigures::Unreachable(reason)) => {
-            format!("{name:<12}  failed: {reason}")
+            format!("{name:<15}  failed: {reason}")
         }
     }
 }
@@ -100,6 +101,7 @@ pub fn json(bench: &Bench, logon: &LoggedOn, results: &[(Measurement, Measured)]
         ("cipher", text(cipher(logon).map(str::to_owned))),
         ("continuously_available", is_available(logon).into()),
         ("clients", (bench.clients as u64).into()),
+        ("folder_per_client", bench.folder.per_client.into()),
         ("seconds", Json::Decimal(bench.duration.as_secs_f64())),
         ("size", bench.size.into()),
         ("files", (bench.files as u64).into()),
@@ -180,13 +182,16 @@ mod tests {
     #[test]
     fn figures_stand_below_their_headings() {
         let written = line(Measurement::Write, &figures(Some(1 << 20)));
-        assert_eq!(written, "write           52.4 MB/s     20.1 ms     20.1 ms");
+        assert_eq!(written, "write              52.4 MB/s     20.1 ms     20.1 ms");
         let opened = line(Measurement::LeaseBreak, &figures(None));
-        assert_eq!(opened, "lease-break        50.0/s     20.1 ms     20.1 ms");
+        assert_eq!(opened, "lease-break           50.0/s     20.1 ms     20.1 ms");
         assert!([written, opened].iter().all(|line| line.len() == HEADINGS.len()));
         let reason = "the share is not continuously available".to_owned();
         let missing = line(Measurement::Persistent, &Err(NoFigures::NotOffered(reason)));
-        assert_eq!(missing, "persistent    not offered: the share is not continuously available");
+        assert_eq!(
+            missing,
+            "persistent       not offered: the share is not continuously available"
+        );
     }
 
     #[test]

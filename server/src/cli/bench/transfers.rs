@@ -47,7 +47,7 @@ impl Files {
         HostRandom.fill(&mut block);
         let files = clients.iter().enumerate().map(|(number, client)| async move {
             let lease = new_guid();
-            let name = bench.folder.path(format_args!("{kind}-{number}"));
+            let name = bench.folder.path_of(number, kind);
             let created = client.open_leased(creating(name), lease).await?;
             Ok(File { id: created.file_id, lease, passed: AtomicU64::new(0) })
         });
