@@ -10,7 +10,8 @@
 //! - At most one group is not synced at any time, and each record says where its group begins. This distinguishes two
 //!   kinds of bad records at recovery. If only records of its own group follow, it is the torn tail of a write that was
 //!   never reported, and is cut. If a record of a later group follows, durable data is damaged, which is never cut.
-//! - Files are changed only by appending, except for that cut.
+//! - Records are only appended, except for that cut. In the last segment, zeros may follow them: later records replace
+//!   these, and recovery cuts them.
 //! - Only the last segment may have a bad record. A segment gets a successor only once it is synced.
 //! - A new segment begins with vote, purge mark and commit mark. Older segments are therefore needed only for their
 //!   entries, and may be removed once these are purged.
@@ -86,6 +87,9 @@ pub struct WalConfig {
     pub reserve_bytes: u64,
     /// The log counts as low on space while its disk has less left than this.
     pub low_bytes: u64,
+    /// How many zeros are written ahead of the log's end; 0 for none. A sync of a write that replaces them has neither
+    /// a new length nor new blocks to record, which saves a commit of the file system's journal.
+    pub zeros_ahead: usize,
 }
 
 impl Default for WalConfig {
@@ -103,6 +107,7 @@ impl Default for WalConfig {
             queue: 1024,
             reserve_bytes,
             low_bytes,
+            zeros_ahead: if cfg!(madsim) { 1 << 10 } else { 256 << 10 },
         }
     }
 }

@@ -53,7 +53,7 @@ pub(super) async fn open(
     remove_unfinished(disk.as_ref(), &names).await?;
     sync_names(disk.as_ref()).await?;
     let Replay { index, segments, marks, .. } = replay.finish()?;
-    let writer = Writer::new(disk, identity, config.segment_bytes, segments, file, length, marks);
+    let writer = Writer::new(disk, identity, *config, segments, file, length, marks);
     Ok((index, writer))
 }
 
@@ -126,12 +126,15 @@ impl Replay {
         })?;
         let mut kept = bytes.len();
         if let End::Torn { at } = end {
-            sometimes!("torn_tail_is_cut");
-            tracing::warn!(
-                segment = %name, at, length = kept,
-                "removing an incomplete write from the end of the Raft log: it was never \
-                 acknowledged"
-            );
+            // Zeros alone were written ahead of the log's end.
+            if bytes[at..].iter().any(|&byte| byte != 0) {
+                sometimes!("torn_tail_is_cut");
+                tracing::warn!(
+                    segment = %name, at, length = kept,
+                    "removing an incomplete write from the end of the Raft log: it was never \
+                     acknowledged"
+                );
+            }
             kept = at;
             cut(file.as_ref(), &name, at, bytes.len()).await?;
         }

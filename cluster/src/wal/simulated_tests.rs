@@ -16,6 +16,7 @@ const CONFIG: WalConfig = WalConfig {
     queue: 64,
     reserve_bytes: 3000,
     low_bytes: 0,
+    zeros_ahead: 1000,
 };
 
 /// What the harness knows of the node: which entries were reported as durable.

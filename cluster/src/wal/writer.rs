@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::flusher::Shared;
 use super::index::SegmentOffset;
 use super::record::{self, Record};
-use super::{Position, VoteMark, WalError, WalIdentity, segment};
+use super::{Position, VoteMark, WalConfig, WalError, WalIdentity, segment};
 use crate::disk::{Disk, DiskFile};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
@@ -77,12 +77,14 @@ impl Group {
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     identity: WalIdentity,
-    segment_bytes: u64,
+    config: WalConfig,
     /// All segments, with the highest index of an entry in each.
     segments: BTreeMap<u64, Option<u64>>,
     active: u64,
     file: Arc<dyn DiskFile>,
     length: u64,
+    /// Where the zeros end that were written ahead in the active segment.
+    zeros_end: u64,
     marks: Marks,
 }
 
@@ -91,19 +93,19 @@ impl Writer {
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         identity: WalIdentity,
-        segment_bytes: u64,
+        config: WalConfig,
         segments: BTreeMap<u64, Option<u64>>,
         file: Arc<dyn DiskFile>,
         length: u64,
         marks: Marks,
     ) -> Self {
         let active = segments.last_key_value().map_or(1, |(&last, _)| last);
-        Self { disk, identity, segment_bytes, segments, active, file, length, marks }
+        Self { disk, identity, config, segments, active, file, length, zeros_end: 0, marks }
     }
 
     /// Begins a group, in a new segment if the last one is full.
     pub(super) async fn begin(&mut self, shared: &Shared) -> Result<Group, WalError> {
-        if self.length >= self.segment_bytes {
+        if self.length >= self.config.segment_bytes {
             self.roll(shared).await?;
         }
         Ok(Group {
@@ -120,10 +122,36 @@ impl Writer {
     /// Writes a group behind the last one. It is not durable yet.
     pub(super) async fn write(&mut self, group: &Group) -> Result<(), WalError> {
         debug_assert_eq!(group.base, self.length);
-        self.file
-            .write_at(self.length, &group.bytes)
-            .await
-            .map_err(WalError::io_or_full(format!("writing {}", segment::name(self.active))))
+        if let Some(padded) = self.with_zeros_ahead(&group.bytes) {
+            self.zeros_end = self.length + padded.len() as u64;
+            match self.write_at_end(&padded).await {
+                // The group alone may still fit.
+                Err(WalError::Full { .. }) => {}
+                written => return written,
+            }
+        }
+        self.write_at_end(&group.bytes).await
+    }
+
+    /// A group followed by new zeros, if it uses up the old ones. A large group gains nothing from them.
+    ///
+    /// The zeros never reach beyond the size at which a segment is full. So a segment that has a successor ends with
+    /// its last record.
+    fn with_zeros_ahead(&self, group: &[u8]) -> Option<Vec<u8>> {
+        let end = self.length + group.len() as u64;
+        let zeros_end = self.config.segment_bytes.min(end + self.config.zeros_ahead as u64);
+        let is_large = group.len() > self.config.zeros_ahead / 2;
+        if end <= self.zeros_end || zeros_end <= end || is_large {
+            return None;
+        }
+        let mut padded = group.to_vec();
+        padded.resize((zeros_end - self.length) as usize, 0);
+        Some(padded)
+    }
+
+    async fn write_at_end(&self, bytes: &[u8]) -> Result<(), WalError> {
+        let failed = WalError::io_or_full(format!("writing {}", segment::name(self.active)));
+        self.file.write_at(self.length, bytes).await.map_err(failed)
     }
 
     /// Makes the group that was written durable, and returns where its entries stand.
@@ -164,6 +192,7 @@ impl Writer {
         self.active = next;
         self.file = file;
         self.length = length;
+        self.zeros_end = 0;
         Ok(())
     }
 

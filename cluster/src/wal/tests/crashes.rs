@@ -116,9 +116,10 @@ async fn run(seed: u64) -> SimLosses {
             // Cuts the power while the log opens. An opening that was cut off must change no entry.
             disk.crash_in(1 + random.below(4));
         }
-        // Some boots have a reserve and others have none, because the setting may change between starts.
+        // Some boots have a reserve or zeros ahead and others have none, because settings may change between starts.
         let reserve_bytes = random.below(3) * 700;
-        let config = WalConfig { reserve_bytes, ..SMALL };
+        let zeros_ahead = random.below(3) as usize * 600;
+        let config = WalConfig { reserve_bytes, zeros_ahead, ..SMALL };
         let opened = match Wal::open(mount, IDENTITY, config).await {
             // The reserve is made after the log has opened. The power may be cut then too.
             Ok(wal) => wal.flush().await.map(|()| wal),

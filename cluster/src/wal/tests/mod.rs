@@ -7,6 +7,7 @@ mod full;
 mod model;
 mod ordinary;
 mod torn;
+mod zeros_ahead;
 
 use super::*;
 use crate::disk::sim::{SimDisk, SimLatency};
@@ -21,6 +22,7 @@ pub(super) const SMALL: WalConfig = WalConfig {
     queue: 16,
     reserve_bytes: 0,
     low_bytes: 0,
+    zeros_ahead: 0,
 };
 
 pub(super) fn entry(term: u64, index: u64, length: usize) -> LogEntry {

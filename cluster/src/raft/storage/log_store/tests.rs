@@ -111,6 +111,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, SimDisk> for Builder {
             queue: 2,
             reserve_bytes: 100,
             low_bytes: 0,
+            zeros_ahead: 200,
         };
         let (disk, store) = empty(config).await;
         Ok((disk, store, Machine::default()))
