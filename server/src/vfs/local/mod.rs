@@ -400,7 +400,7 @@ impl Vfs for LocalVolume {
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
             open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))
         };
-        let fd = self.run(open).await?;
+        let fd = self.look(&dir.path, open).await?;
         let sync = move || rustix::fs::fsync(&fd).map_err(sync_failed);
         group.sync(&self.0.names_lost, || self.0.pool.sync(sync)).await
     }
