@@ -81,6 +81,11 @@ pub struct Extras {
 }
 
 impl Extras {
+    /// True if nothing is added. Whether nodes decide alone changes what a run tests, not how hard it is.
+    fn is_plain(&self) -> bool {
+        Extras { delegation: None, ..self.clone() } == Extras::default()
+    }
+
     fn draw(random: &mut SimRandom, fencing: Fencing) -> Extras {
         let mut further = Vec::new();
         if random.percent(35) {
@@ -204,8 +209,9 @@ impl Plan {
             self.lose_storage();
             self.stop_nodes();
             self.restore_a_folder();
-            let probes = SimRandom::new(self.seed ^ 0x0097_0be5).percent(30);
-            self.extras.further.extend(probes.then_some(Role::Probes));
+            if !self.extras.is_plain() && SimRandom::new(self.seed ^ 0x0097_0be5).percent(30) {
+                self.extras.further.push(Role::Probes);
+            }
         }
         self.faults.sort_by_key(|(at, _)| *at);
     }
@@ -650,9 +656,7 @@ mod tests {
         let plans: Vec<Plan> = (0..400).map(|seed| Plan::of(seed, None)).collect();
         let count = |has: &dyn Fn(&Plan) -> bool| plans.iter().filter(|plan| has(plan)).count();
         assert!((20..=80).contains(&count(&|plan| plan.nodes == 5)));
-        // Whether nodes decide alone changes what a run tests, not how hard it is.
-        let undelegated = |plan: &Plan| Extras { delegation: None, ..plan.extras.clone() };
-        let plain = count(&|plan| undelegated(plan) == Extras::default());
+        let plain = count(&|plan| plan.extras.is_plain());
         assert!(plain > 3, "{plain}");
         for role in [Role::Names, Role::Watches, Role::Steals, Role::Moves, Role::Quarrels] {
             assert!(count(&|plan| plan.extras.further.contains(&role)) > 40, "{role:?}");
