@@ -258,12 +258,7 @@ impl Starting {
         };
         speaker.incarnation.store(life.incarnation.0, Ordering::Release);
         if !self.is_arbiter() {
-            replica.begin_life(life);
-            self.begin_life(life, &parts);
-            if let Some(rest) = self.config.delegation {
-                replica.decide_alone(life, rest);
-                self.closing.spawn(tick_alone(parts.submitter.clone()));
-            }
+            self.begin_life(life, &replica, &parts);
         }
         let node = Node {
             life,
@@ -463,7 +458,8 @@ impl Starting {
         failed
     }
 
-    fn begin_life(&self, life: NodeLife, parts: &Parts) {
+    fn begin_life(&self, life: NodeLife, replica: &Replica, parts: &Parts) {
+        replica.begin_life(life);
         parts.submitter.sequence.store(1, Ordering::Release);
         self.closing.spawn(parts.fencing.clone().run());
         let renewal = Renewal {
@@ -474,6 +470,10 @@ impl Starting {
             clock: self.ports.clock.clone(),
         };
         self.closing.spawn(renewal.run());
+        if let Some(rest) = self.config.delegation {
+            replica.decide_alone(life, rest);
+            self.closing.spawn(tick_alone(parts.submitter.clone()));
+        }
     }
 }
 

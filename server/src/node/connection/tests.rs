@@ -38,8 +38,11 @@ fn logged_on(load: &Arc<NodeLoad>) -> Connection {
     connection
 }
 
+/// A request that a connection has begun.
+type Begun = (Header, Arc<Pending>);
+
 /// Begins a READ of 1 MiB, the client's request with this number.
-fn begin_read(connection: &Connection, number: u64) -> (Header, Arc<Pending>) {
+fn begin_read(connection: &Connection, number: u64) -> Begun {
     let header = Header { credit_charge: 16, ..Header::request(Opcode::READ, number * 16) };
     let mut request =
         Inbound { header, message: Bytes::new(), protection: InboundProtection::Clear };
@@ -51,7 +54,7 @@ fn has_room(connection: &Connection) -> bool {
 }
 
 /// Two connections that together overload their node, with their requests.
-fn overload(load: &Arc<NodeLoad>) -> [(Connection, Vec<(Header, Arc<Pending>)>); 2] {
+fn overload(load: &Arc<NodeLoad>) -> [(Connection, Vec<Begun>); 2] {
     [(); 2].map(|()| {
         let connection = logged_on(load);
         let reads = u64::from(limits::NODE_CHARGES_MAX / 32);

@@ -166,7 +166,11 @@ fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Request> {
         file_id: FileId::ANY,
         ..Default::default()
     };
-    vec![CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) }.into(), query.into(), close()]
+    vec![
+        CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) }.into(),
+        query.into(),
+        close(),
+    ]
 }
 
 #[tokio::test]
