@@ -184,7 +184,11 @@ async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
             let dir = places::parent_dir(place)?;
             let what = Named { dir: &dir, name: place.name(), key: *file };
-            vfs.remove(node.issuer(), what).await?;
+            match vfs.remove(node.issuer(), what).await {
+                // What held the name was removed after an earlier attempt.
+                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
+                removed => removed?,
+            };
             if !syncs_deletions(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
                 return Ok(());
             }
@@ -417,11 +421,11 @@ mod tests {
     use super::*;
     use crate::ports::Cluster;
     use crate::smb::testing;
-    use crate::smb::testing::WireClient;
+    use crate::smb::testing::{LocalCluster, WireClient};
     use crate::vfs::memory::MemoryVolume;
 
-    #[tokio::test]
-    async fn an_ended_incarnation_leaves_its_duty_to_another_node() {
+    /// A node with the duty to delete the file `f`, and the client that has closed that file.
+    async fn deleting() -> (Arc<Node>, Arc<LocalCluster>, Duty, WireClient) {
         let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
         let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
         let mut client = WireClient::on_share(&node, "data").await;
@@ -444,6 +448,20 @@ mod tests {
         let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
         let closed = cluster.apply(close);
         let Outcome::Closed { duty: Some(duty) } = closed else { panic!("{closed:?}") };
+        (node, cluster, Duty::clone(&duty), client)
+    }
+
+    #[tokio::test]
+    async fn a_deletion_is_done_if_its_directory_is_gone() {
+        let (node, _, mut duty, _client) = deleting().await;
+        let DutyKind::Delete { place, .. } = &mut duty.kind else { panic!("{duty:?}") };
+        place.path = "gone/f".to_owned();
+        assert_eq!(step(&node, &duty).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_ended_incarnation_leaves_its_duty_to_another_node() {
+        let (node, cluster, duty, _client) = deleting().await;
         cluster.set_ended();
         let ran = tokio::time::timeout(Duration::from_secs(5), run(&node, &duty)).await;
         assert_eq!(ran, Ok(Ok(())));
