@@ -167,12 +167,19 @@ fn was_told(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) ->
 
 /// True if this node still has to send the notification. False if its lease was acknowledged or
 /// changed, if it was sent since the client last connected, or if the client has left this node.
+///
+/// The log cannot tell whether a copy was sent before or after an open was reclaimed, because its record may be late. A
+/// client may ignore a copy from before, so it gets another one.
 fn still_due(node: &Node, notification: &BreakNotification) -> bool {
     let state = node.cluster.state();
     let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let is_reclaimed = || {
+        let opens = opens_of(&state, notification, node.cluster.life());
+        opens.iter().any(|(open, _)| open.generation > 1)
+    };
     let due = state.lease(id).is_some_and(|(_, lease)| {
         let told = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
-        lease.notification() == Some(notification) && !told
+        lease.notification() == Some(notification) && (!told || is_reclaimed())
     });
     due && state.can_tell(id, node.cluster.life())
 }

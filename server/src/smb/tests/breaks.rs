@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
-use holdfast_cluster::state::FileState;
 use holdfast_cluster::state::limits::FILE_WAITS;
+use holdfast_cluster::state::{FileState, LeaseId};
 use holdfast_proto::NtStatus;
-use holdfast_proto::header::{Header, UNSOLICITED};
+use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
 use holdfast_proto::msg::create::{
-    DurableHandleFlags, DurableHandleRequestV2, LeaseContext, LeaseFlags, LeaseV2,
+    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
+    LeaseV2,
 };
 use holdfast_proto::msg::oplock_break::{
     LeaseBreak, LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakAcknowledgment,
     OplockBreakResponse,
 };
 use holdfast_proto::msg::{
-    CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, FileId, Response,
-    WriteRequest,
+    CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, FileId, ReadRequest,
+    Response, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
@@ -280,4 +281,84 @@ async fn a_lease_break_comes_on_any_connection_of_its_client() {
         panic!("{notification:?}")
     };
     assert_eq!((told.lease_key, told.new_lease_state), (Guid([7; 16]), LeaseState::RH));
+}
+
+#[tokio::test]
+async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late() {
+    let (node, cluster) = node();
+    let mut first = WireClient::on_share(&node, "data").await;
+    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let mut request = leased("f", LeaseState::RWH, true);
+    request.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+    let file_id = opened(&mut first, request).await.file_id;
+    let mut second = WireClient::on_share(&node, "data").await;
+    first.hang_up().await;
+    while cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
+        tokio::task::yield_now().await;
+    }
+    let mut contender = stranger(&node).await;
+    contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+    let (_, earlier) = told(&mut second).await;
+
+    let mut reconnect = leased("f", LeaseState::RWH, true);
+    reconnect.contexts.durable_reconnect_v2 =
+        Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
+    opened(&mut second, reconnect).await;
+    assert_eq!(told(&mut second).await.1, earlier);
+
+    // The same delivery, if the log has recorded the earlier copy by the time that it runs.
+    let (life, client_guid, key) = (cluster.life(), second.client_guid, Guid([7; 16]).into());
+    cluster.apply(Command::BreakSent { life, client_guid, key, epoch: 2 });
+    let state = cluster.state();
+    let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
+    let notification = *lease.notification().expect("it is breaking");
+    drop(state);
+    tokio::spawn(async move { node.breaks.deliver(&node, notification).await });
+    let again = tokio::time::timeout(Duration::from_secs(5), told(&mut second)).await;
+    assert_eq!(again.expect("the break is sent again").1, earlier);
+}
+
+/// Makes the client's socket take nothing more: asks for much data, and does not receive it.
+async fn clog(client: &mut WireClient) {
+    const READS: u64 = 200;
+    const LENGTH: u32 = 64 << 10;
+    let file_id = opened(client, shared("large", OplockLevel::NONE)).await.file_id;
+    let data = vec![0; LENGTH as usize].into();
+    client.call(WriteRequest { file_id, data, ..Default::default() }).await;
+    while client.credits < client.next_id() + READS {
+        client.call(EchoRequest).await;
+    }
+    for _ in 0..READS {
+        let read = ReadRequest { file_id, length: LENGTH, ..Default::default() };
+        let header = client.header(Opcode::READ);
+        client.send(vec![(header, read.into())]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
+    const SILENCE: Duration = Duration::from_millis(300);
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    let create_options = CreateOptions::DIRECTORY_FILE;
+    opened(&mut holder, CreateRequest { create_options, ..leased("d", LeaseState::READ, true) })
+        .await;
+    clog(&mut holder).await;
+    let mut creator = stranger(&node).await;
+    let mut create = shared(r"d\f", OplockLevel::NONE);
+    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    create.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+    for flags in [HeaderFlags::NONE, HeaderFlags::REPLAY_OPERATION] {
+        let mut header = creator.header(Opcode::CREATE);
+        header.flags |= flags;
+        creator.send(vec![(header, create.clone().into())]).await;
+        let early = tokio::time::timeout(SILENCE, last_answer(&mut creator)).await;
+        assert!(early.is_err(), "{flags:?} is answered before the break is sent: {early:?}");
+    }
+    while holder.receive().await.expect("a message").0.command != Opcode::OPLOCK_BREAK {}
+    for _ in 0..2 {
+        assert_eq!(last_answer(&mut creator).await.0.status, NtStatus::SUCCESS);
+    }
 }

@@ -89,7 +89,7 @@ pub(super) async fn run(
         }
         // A replay: an earlier sending has made the open.
         Settled::Decided(Outcome::Granted(grant)) => {
-            Box::pin(register_open::finish(ctx, *grant, plan.answers)).await
+            Box::pin(replay::finish(ctx, *grant, plan.answers)).await
         }
         Settled::Decided(Outcome::OwnedBy { open, owner, session }) => {
             Box::pin(replay::claim(ctx, BoundOpen { open, owner, session })).await

@@ -50,7 +50,7 @@ pub(super) async fn run(
         Settled::Refused(Refusal::PlaceChanged) => Ok(Attempt::LookAgain),
         Settled::Refused(refusal) => Err(refusal.into()),
         Settled::Decided(Outcome::Granted(grant)) => {
-            Box::pin(register_open::finish(ctx, *grant, plan.answers)).await
+            Box::pin(replay::finish(ctx, *grant, plan.answers)).await
         }
         Settled::Decided(Outcome::OwnedBy { open, owner, session }) => {
             Box::pin(replay::claim(ctx, BoundOpen { open, owner, session })).await

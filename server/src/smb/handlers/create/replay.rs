@@ -3,12 +3,15 @@
 
 use crate::node::request::submit::tell_if_used;
 use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::outcome::OpenGrant;
 use holdfast_cluster::state::GuidUse;
 use holdfast_proto::NtStatus;
+use holdfast_proto::types::CreateAction;
 
 use super::open_path::Attempt;
-use super::plan::OpenPlan;
+use super::plan::{Answers, OpenPlan};
 use super::register_open;
+use crate::node::caching::break_wait;
 use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
 use crate::node::request::{Failure, RequestContext};
 
@@ -29,6 +32,21 @@ pub(super) async fn note_used(ctx: &RequestContext, plan: &OpenPlan) -> Result<(
         tell_if_used(&ctx.node, open).await?;
     }
     Ok(())
+}
+
+/// Serves a grant that an earlier sending may have got. If that one has changed the directory, the clients that cache its
+/// listing may not have been notified yet.
+pub(super) async fn finish(
+    ctx: &RequestContext,
+    grant: OpenGrant,
+    answers: Answers,
+) -> Result<Attempt, Failure> {
+    let changed = (grant.action != CreateAction::Opened).then(|| grant.place.listed_in());
+    let attempt = register_open::finish(ctx, grant, answers).await?;
+    if let Some(dir) = changed {
+        break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+    }
+    Ok(attempt)
 }
 
 /// Asks the owner of an open that an earlier sending has made, and that is bound to another
