@@ -168,6 +168,8 @@ impl Plan {
             plan.extras.further.push(Role::Probes);
         }
         if planted.is_some_and(|bug| SEGMENT_BUGS.contains(&bug)) {
+            // A restored folder is noticed only if the other nodes keep running.
+            plan.faults.retain(|(_, fault)| !matches!(fault, Fault::FolderRestored { .. }));
             plan.cut_power_at_syncs(100);
         }
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {

@@ -17,7 +17,7 @@ use holdfast_proto::msg::create::{
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, SessionId, ShareAccess};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Client;
 use super::line::{Caller, directory_request, file_request, lock_request, with_lease};
@@ -29,6 +29,8 @@ use prober::{Interrupted, Prober, existing};
 const UNUSED_MILLIS: u64 = 120;
 /// Longest pause between two probes, in milliseconds.
 const THINK_MILLIS: u64 = 800;
+/// Longest pause in runs of several minutes. The client must finish soon after the faults.
+const LONG_RUN_THINK: Duration = Duration::from_secs(10);
 /// Longest time by which one of two simultaneous requests is later, in microseconds.
 const LATER_MICROS: u64 = 4_000;
 
@@ -52,7 +54,8 @@ impl Client {
                 self.tell(ClientEvent::BadAnswer { what });
             }
             let pause = Duration::from_millis(self.later.below(THINK_MILLIS));
-            self.think(pause).await;
+            // It does not matter whether the pause was cut short.
+            let _ = timeout(LONG_RUN_THINK, self.think(pause)).await;
         }
     }
 
