@@ -20,6 +20,8 @@ pub enum WorkItem {
     Open(OpenRef),
     /// The close of an open that its client did not request.
     End(OpenRef),
+    /// A session that is being added to the node's table.
+    Session(SessionId),
 }
 
 /// The work items that tasks of one node are finishing.

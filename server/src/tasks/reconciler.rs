@@ -1,6 +1,6 @@
 //! Finishes what the log has decided for this node although no task works on it.
 //!
-//! A command whose submit timed out may still be applied later. Its intent, duty or open then
+//! A command whose submit timed out may still be applied later. Its session, intent, duty or open then
 //! belongs to this node, but no request waits for it. Other clients would wait as long as the node
 //! lives, because only its end gives the work to another node.
 //!
@@ -19,7 +19,7 @@ use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
 use crate::node::active_work::WorkItem;
-use crate::node::session::end_session;
+use crate::node::session::{end_session, end_unserved_session};
 use crate::node::{Node, duties};
 
 /// Pause between two scans. Longer than a reply of the log takes to reach its request.
@@ -82,6 +82,10 @@ fn unattended(node: &Node) -> Vec<(WorkItem, u32)> {
     let mut found: Vec<_> =
         intents.map(|(id, _)| (WorkItem::Intent(id), SCANS_BEFORE_ACTION)).collect();
     found.extend(duties.map(|record| (WorkItem::Duty(record.duty.id), SCANS_BEFORE_ACTION)));
+    let unserved = state
+        .sessions()
+        .filter(|(id, session)| session.life == life && node.sessions.get(*id).is_none());
+    found.extend(unserved.map(|(id, _)| (WorkItem::Session(id), SCANS_BEFORE_ACTION)));
     let sessions = node.active_work.unanswered(|id| node.sessions.get(id).is_some());
     for session in sessions {
         found.extend(unknown_opens(node, &state, session));
@@ -109,6 +113,7 @@ async fn finish(node: Arc<Node>, matter: WorkItem) {
     sometimes!("decided_for_a_request_that_gave_up");
     match matter {
         WorkItem::Intent(intent) => duties::resolve_intent(&node, intent).await,
+        WorkItem::Session(id) => end_unserved_session(node, id).await,
         WorkItem::Duty(id) => {
             let duty = node.cluster.state().duty(id).map(|record| record.duty.clone());
             if let Some(duty) = duty {

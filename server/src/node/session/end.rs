@@ -10,7 +10,7 @@ use std::sync::Arc;
 use holdfast_cluster::command::{Command, EndHow, OpenRef};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::planted::{self, PlantedBug};
-use holdfast_proto::types::CompletionFilter;
+use holdfast_proto::types::{CompletionFilter, SessionId};
 use tracing::info;
 
 use super::{LocalOpen, Session};
@@ -26,6 +26,11 @@ pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: EndHow) 
         tokio::spawn(carry_out(Arc::clone(node), Arc::clone(session), how));
     }
     session.wait_ended().await;
+}
+
+/// Ends a session that may be in the log although its logon has failed.
+pub async fn end_unserved_session(node: Arc<Node>, session: SessionId) {
+    decide(&node, Command::EndSession { session, how: EndHow::ConnectionLost }).await;
 }
 
 async fn carry_out(node: Arc<Node>, session: Arc<Session>, how: EndHow) {

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 pub use channel_sequence::{ChannelGauges, Counted};
 pub use client_signing::ClientSigning;
 pub(crate) use end::end_open;
-pub use end::{end_session, end_tree};
+pub use end::{end_session, end_tree, end_unserved_session};
 pub use held_times::HeldTimes;
 pub use local_open::{LocalOpen, OpenState, SearchState};
 use logon_state::LogonState;

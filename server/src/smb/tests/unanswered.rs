@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_cluster::command::Command;
 use holdfast_cluster::state::LeaseId;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
@@ -18,8 +19,8 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileTime, Guid, LeaseState,
-    OplockLevel, SessionId, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, FileTime, Guid,
+    LeaseState, OplockLevel, SessionId, ShareAccess, VolumeId,
 };
 
 use holdfast_cluster::signal::Signal;
@@ -247,6 +248,28 @@ async fn a_fenced_node_sends_no_responses() {
     let header = client.header(Opcode::ECHO);
     client.send(vec![(header, EchoRequest.into())]).await;
     assert!(client.receive().await.is_none(), "an answer that concerns no open");
+}
+
+#[tokio::test]
+async fn the_reconciler_ends_a_session_whose_logon_reached_the_log_late() {
+    let (node, cluster, _) = node();
+    let client = WireClient::on_share(&node, "data").await;
+    let late = SessionId(client.session.0 + 1);
+    cluster.apply(Command::LogOn {
+        life: cluster.life(),
+        session: late,
+        user: USER.to_owned(),
+        client_guid: client.client_guid,
+        dialect: Dialect::SMB_3_1_1.0,
+        path: None,
+        domain_sid: None,
+    });
+    assert!(cluster.state().session(late).is_some());
+    let mut reconciler = Reconciler::default();
+    reconciler.scan(&node);
+    reconciler.scan(&node);
+    until(|| cluster.state().session(late).is_none()).await;
+    assert!(cluster.state().session(client.session).is_some());
 }
 
 #[tokio::test]

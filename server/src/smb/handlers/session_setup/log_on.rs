@@ -14,10 +14,10 @@ use super::LoggedOn;
 use crate::auth::UnixIds;
 use crate::framing::{SecurityTerms, SessionSecurity};
 use crate::node::Node;
+use crate::node::active_work::WorkItem;
 use crate::node::connection::Channel;
-use crate::node::request::submit::submit_until_decided;
 use crate::node::request::{ConnectionContext, Failure};
-use crate::node::session::{Session, end_session};
+use crate::node::session::{Session, end_session, end_unserved_session};
 use crate::smb::handlers::audit;
 
 /// Records the session in the log, and then adds it to this node's tables.
@@ -63,13 +63,14 @@ pub(super) async fn log_on(
         path,
         domain_sid: logged_on.user.domain_sid().cloned(),
     };
+    let _held = node.active_work.claim(WorkItem::Session(id)).await;
     match node.cluster.submit(command).await {
         Ok(Outcome::Refused(refusal)) => return Err(refusal.into()),
         Ok(_) => {}
         Err(error) => {
             // The session may be in the log all the same. It must not stay there, because no node
             // serves it.
-            tokio::spawn(forget(node.clone(), id));
+            tokio::spawn(end_unserved_session(node.clone(), id));
             return Err(error.into());
         }
     }
@@ -93,10 +94,4 @@ pub(super) async fn log_on(
 /// EncryptData of the cluster ([MS-SMB2] 3.3.1.5).
 fn must_encrypt(node: &Node) -> bool {
     node.cluster.state().cluster().is_some_and(|cluster| cluster.encrypt_data)
-}
-
-/// Ends a session that is in the log but in no table.
-async fn forget(node: Arc<Node>, session: SessionId) {
-    let command = Command::EndSession { session, how: EndHow::ConnectionLost };
-    submit_until_decided(&node, command, "the end of a session").await;
 }
