@@ -23,7 +23,12 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
         let settled = settle(&ctx.node, &ctx.pending, command(ctx, plan)).await;
         // The open may still be given back, and no request would know of it.
         match settled.inspect_err(|_| ctx.node.active_work.note_unanswered(ctx.session.id))? {
-            Settled::Refused(refusal) => return Err(refusal.into()),
+            Settled::Refused(refusal) => {
+                if let Some(asked) = awaits_fence(ctx, plan) {
+                    register_open::ask_owner(ctx, asked).await?;
+                }
+                return Err(refusal.into());
+            }
             Settled::Decided(Outcome::Granted(grant)) => {
                 if register_open::already_here(ctx, grant.open).is_some() {
                     return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
@@ -46,6 +51,16 @@ pub async fn run(ctx: &RequestContext, plan: &ReconnectPlan) -> HandlerResult {
         }
     }
     Err(NtStatus::FILE_NOT_AVAILABLE.into())
+}
+
+/// The client's open, if its node is fenced on other volumes only. A write through it may still reach the storage, so the
+/// client must not hear yet that the open is gone.
+fn awaits_fence(ctx: &RequestContext, plan: &ReconnectPlan) -> Option<BoundOpen> {
+    let state = ctx.node.cluster.state();
+    let open = state.open(OpenId(plan.file_id.persistent))?;
+    let (owner, session) = open.bound_to()?;
+    let awaits = open.client_guid == ctx.session.client_guid && state.is_doomed(owner);
+    awaits.then(|| BoundOpen { open: open.open_ref(), owner, session })
 }
 
 /// The requested path, spelled as in the storage if it leads to the open.
