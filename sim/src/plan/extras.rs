@@ -194,7 +194,7 @@ impl Plan {
             self.faults.extend(self.draw_pauses());
             self.faults.extend(self.draw_delays());
             self.faults.extend(self.draw_reply_faults());
-            self.cut_power_at_syncs(15);
+            self.cut_power_at_syncs(22);
             self.faults.extend(self.draw_silences());
             self.faults.extend(self.draw_half_changes());
             self.faults.extend(self.draw_handovers());
