@@ -126,7 +126,7 @@ impl Replay {
         })?;
         let mut kept = bytes.len();
         if let End::Torn { at } = end {
-            // Zeros alone were written ahead of the log's end.
+            // A tail of zeros is no incomplete write: the writer puts zeros ahead of the log's end.
             if bytes[at..].iter().any(|&byte| byte != 0) {
                 sometimes!("torn_tail_is_cut");
                 tracing::warn!(
