@@ -65,23 +65,28 @@ pub async fn release(
     }
 }
 
-/// Syncs the data of an open. False if some of it may be lost. A node that no longer owns the open
-/// cannot judge that, and returns true.
+/// Syncs the data of a sealed open. False if some of it may be lost.
+///
+/// The session and another node may end the open at the same time. Both get the result of one sync,
+/// because none may reach the storage after either of them has recorded the end.
+async fn make_stable(node: &Node, open: &LocalOpen) -> bool {
+    // Other nodes that wait for the open get the answer "not now" between two attempts, too.
+    let _syncing = node.syncs.begin(open.session, node.clock.boot());
+    *open.last_sync.get_or_init(|| sync_until_answered(node, open)).await
+}
+
+/// False if the sync fails. A node that no longer owns the open cannot judge that, and returns true.
 ///
 /// A storage that cannot be reached has lost nothing yet, so the sync is repeated for a while. The
 /// open would otherwise end with its connection although its client was promised that it stays.
-async fn make_stable(node: &Node, open: &LocalOpen) -> bool {
+async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
     let begun = node.clock.boot();
-    // Other nodes that wait for the open get the answer "not now" between two attempts, too.
-    let _syncing = node.syncs.begin(open.session, begun);
-    // The session and another node may end the open at the same time. No sync may come after either of them is done.
-    let mut is_stable = open.stable_at_the_end.lock().await;
-    while !*is_stable {
+    loop {
         let Ok(permit) = node.gate.enter_sealed(open.open).await else { return true };
         let synced = syncs::make_stable(node, open).await;
         drop(permit);
         match synced {
-            Ok(()) => *is_stable = true,
+            Ok(()) => return true,
             Err(VfsError::Unavailable)
                 if node.clock.boot().saturating_sub(begun) < UNREACHABLE_MAX =>
             {
@@ -97,5 +102,4 @@ async fn make_stable(node: &Node, open: &LocalOpen) -> bool {
             }
         }
     }
-    true
 }

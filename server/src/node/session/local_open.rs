@@ -57,8 +57,8 @@ pub struct LocalOpen {
     pub listing: Semaphore,
     /// Lets one change run at a time while the open has times to keep.
     pub timing: Semaphore,
-    /// True once everything that was written through the open is stable and nothing more can be written.
-    pub stable_at_the_end: tokio::sync::Mutex<bool>,
+    /// Result of the sync after the open was sealed: true if all its writes are stable.
+    pub last_sync: tokio::sync::OnceCell<bool>,
     /// A request has named the open: its client has received the response to the CREATE.
     pub used: AtomicBool,
     /// Raised when the response that gave the open out was queued. Breaks of its lease are sent

@@ -9,6 +9,7 @@
 
 mod budget;
 mod reach;
+mod unsynced;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,6 +26,7 @@ use crate::node::opens::gate::{Gate, Io};
 use crate::vfs::{VfsError, VfsFile, VfsResult};
 use budget::{After, Budget, Share, Way};
 pub use reach::{InUse, Unreached, enter, enter_after_break, enter_beside, keep, look};
+use unsynced::UnsyncedWrites;
 
 /// The descriptors of one node's opens.
 pub struct Descriptors {
@@ -41,7 +43,7 @@ pub struct Descriptors {
 struct Opened {
     open: OpenRef,
     file: Arc<dyn VfsFile>,
-    unsynced: Arc<AtomicBool>,
+    unsynced: Arc<UnsyncedWrites>,
 }
 
 /// The descriptor of one open, whose file may be open or closed at the moment.
@@ -54,9 +56,9 @@ pub struct Descriptor {
     /// Held by the task that opens the file. Others that need this descriptor wait for that task
     /// alone, and not for other volumes.
     opening: Semaphore,
-    /// Data was written through the descriptor that no sync has made stable. Never true while the
-    /// file is closed.
-    unsynced: Arc<AtomicBool>,
+    /// Writes through the descriptor that no sync has made stable. There are none while the file is
+    /// closed.
+    unsynced: Arc<UnsyncedWrites>,
     /// Clients that cache the listing of the file's directory may have to be notified of changes.
     listed: AtomicBool,
     /// Changes made through the open of which watches on the directory were not notified.
@@ -156,7 +158,7 @@ impl Descriptor {
     pub fn note_change(&self, stable: bool) {
         self.note_changed(CompletionFilter::SIZE | CompletionFilter::LAST_WRITE);
         if !stable {
-            self.unsynced.store(true, Ordering::Release);
+            self.unsynced.add();
         }
         self.note_listed();
     }
@@ -190,7 +192,7 @@ impl Descriptor {
 
     /// True if data was written through the open that may not be stable.
     pub fn is_unsynced(&self) -> bool {
-        self.unsynced.load(Ordering::Acquire)
+        self.unsynced.any()
     }
 
     /// Makes data stable that was written through the open. The caller must have passed the gate.
@@ -256,7 +258,7 @@ impl Lent<'_> {
         let can_go = match gate.enter(opened.open, opened.file.key(), &Io::Other).await {
             Ok(_permit) => opened.can_be_opened_again().await?,
             // The open is ending, and its last sync may need this descriptor.
-            Err(_) => !opened.unsynced.load(Ordering::Acquire),
+            Err(_) => !opened.unsynced.any(),
         };
         self.after = if can_go { After::Closed } else { After::Kept };
         Ok(())
@@ -269,7 +271,7 @@ impl Drop for Lent<'_> {
         let mut budget = self.all.budget.lock();
         // Data was written during the sync. The end of the open has to find the descriptor, to sync
         // again.
-        let unsynced = opened.as_ref().is_some_and(|it| it.unsynced.load(Ordering::Acquire));
+        let unsynced = opened.as_ref().is_some_and(|it| it.unsynced.any());
         if self.after == After::Closed && unsynced {
             self.after = After::Idle;
         }
@@ -282,13 +284,7 @@ impl Drop for Lent<'_> {
 
 impl Opened {
     async fn sync(&self) -> VfsResult<()> {
-        // Cleared before the sync: data that is written meanwhile may not be part of it.
-        self.unsynced.store(false, Ordering::Release);
-        let synced = self.file.sync().await;
-        if synced.is_err() {
-            self.unsynced.store(true, Ordering::Release);
-        }
-        synced
+        self.unsynced.cover(self.file.sync()).await
     }
 
     /// True if closing the descriptor loses nothing. A write error that only this descriptor can
@@ -296,7 +292,7 @@ impl Opened {
     /// it is open. Fails if the storage cannot be reached.
     async fn can_be_opened_again(&self) -> VfsResult<bool> {
         let has_name = async {
-            if self.unsynced.load(Ordering::Acquire) {
+            if self.unsynced.any() {
                 self.sync().await?;
             }
             Ok::<bool, VfsError>(self.file.stat().await?.links > 0)

@@ -270,7 +270,7 @@ fn local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
         }),
         listing: Semaphore::new(1),
         timing: Semaphore::new(1),
-        stable_at_the_end: Default::default(),
+        last_sync: Default::default(),
         used: AtomicBool::new(false),
         answered: Signal::new(),
     }
