@@ -3,6 +3,11 @@
 
 use std::process::ExitCode;
 
+/// With the system's allocator, a run spends a twelfth of its time on allocations.
+#[cfg(madsim)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(madsim)]
 fn main() -> ExitCode {
     holdfast_sim::worker::main()
