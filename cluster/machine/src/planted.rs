@@ -179,11 +179,13 @@ pub enum PlantedBug {
     SecondNameUnnoticed,
     /// A delegated directory is returned while a storage step is under way beneath it.
     ReturnedDuringStep,
+    /// A node opens a file by itself while the log renames a directory above the file.
+    OpenedAloneBeneathRename,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 84] = [
+    pub const ALL: [PlantedBug; 85] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -268,6 +270,7 @@ impl PlantedBug {
         PlantedBug::DelegationOutlivesFence,
         PlantedBug::SecondNameUnnoticed,
         PlantedBug::ReturnedDuringStep,
+        PlantedBug::OpenedAloneBeneathRename,
     ];
 
     /// The name used on the simulator's command line.
@@ -358,6 +361,7 @@ impl PlantedBug {
             PlantedBug::DelegationOutlivesFence => "delegation-outlives-fence",
             PlantedBug::SecondNameUnnoticed => "second-name-unnoticed",
             PlantedBug::ReturnedDuringStep => "returned-during-step",
+            PlantedBug::OpenedAloneBeneathRename => "opened-alone-beneath-rename",
         }
     }
 

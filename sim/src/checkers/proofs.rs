@@ -120,6 +120,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
             Bug::TransientOpenIgnoresHolder,
             Bug::SecondNameUnnoticed,
             Bug::ReturnedDuringStep,
+            Bug::OpenedAloneBeneathRename,
         ],
     ),
     ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote]),

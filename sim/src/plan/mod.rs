@@ -30,7 +30,7 @@ pub use faults::{Effect, Fault, GapFreeze, ReplyFault, Target};
 pub use smaller::Oddity;
 
 /// Planted bugs that show only where nodes decide alone.
-const DELEGATION_BUGS: [PlantedBug; 8] = [
+const DELEGATION_BUGS: [PlantedBug; 9] = [
     PlantedBug::DelegatedWhileUsed,
     PlantedBug::RecordedWithoutLocks,
     PlantedBug::DecidedWhileRecorded,
@@ -39,14 +39,16 @@ const DELEGATION_BUGS: [PlantedBug; 8] = [
     PlantedBug::DelegationOutlivesFence,
     PlantedBug::SecondNameUnnoticed,
     PlantedBug::ReturnedDuringStep,
+    PlantedBug::OpenedAloneBeneathRename,
 ];
 
 /// Planted bugs that show only to a client that probes two nodes.
-const PROBED_BUGS: [PlantedBug; 4] = [
+const PROBED_BUGS: [PlantedBug; 5] = [
     PlantedBug::TransientOpenOnOldState,
     PlantedBug::TransientOpenIgnoresHolder,
     PlantedBug::SecondNameUnnoticed,
     PlantedBug::ReturnedDuringStep,
+    PlantedBug::OpenedAloneBeneathRename,
 ];
 
 /// Bugs that need a power cut while a part of the log is made or removed, which few ordinary runs have.

@@ -6,7 +6,7 @@ use holdfast_proto::types::{CreateGuid, CreateOptions, FileKey, ShareId};
 use super::LocalMachine;
 use crate::command::{Command, Durability, OpenRef, OpenTerms, Place};
 use crate::planted::{self, PlantedBug};
-use crate::state::{GuidUse, LeaseId, NameKey, Open, TransientOpen};
+use crate::state::{FileState, GuidUse, LeaseId, NameKey, Open, TransientOpen};
 
 /// What the decision about a command depends on.
 #[derive(Default)]
@@ -15,6 +15,8 @@ pub(super) struct Concerns {
     pub names: Vec<NameKey>,
     /// Directories whose leases the command may break.
     pub dirs: Vec<FileKey>,
+    /// The directory that the command renames.
+    pub moved_dir: Option<FileKey>,
     /// The delegated directory in which it all happens.
     pub delegated: Option<FileKey>,
     /// The command promises something that survives this node, or concerns other directories.
@@ -41,6 +43,14 @@ impl LocalMachine {
         self.replicated.share(share).is_some_and(|share| share.settings.continuously_available)
     }
 
+    /// True if the log may decide at any time to rename a directory above `place`. It has to know everything that is open
+    /// or under way beneath that directory.
+    fn may_move_in_log(&self, place: &Place) -> bool {
+        let may_move = |dir: &FileKey| self.replicated.file(*dir).is_some_and(FileState::may_move);
+        place.ancestors.iter().chain([&place.parent]).any(may_move)
+            && !planted::is(PlantedBug::OpenedAloneBeneathRename)
+    }
+
     fn records_durable_first(&self, terms: &OpenTerms) -> bool {
         let share = self.replicated.share(terms.share);
         share.is_some_and(|share| share.settings.record_durable_first)
@@ -64,6 +74,7 @@ impl LocalMachine {
                 delegated: Some(self.own(place, None)?),
                 needs_log: !self.is_plain(terms)
                     || self.is_used_in_log(terms.create_guid)
+                    || self.may_move_in_log(place)
                     || target.is_none() && self.promises_names(terms.share),
                 files: match target {
                     Some(target) => self.with_streams(*target, place),
@@ -137,6 +148,7 @@ impl LocalMachine {
             delegated: Some(delegated),
             needs_log: !self.is_plain(terms)
                 || self.is_used_in_log(terms.create_guid)
+                || self.may_move_in_log(place)
                 || deletes && delegated == file,
             ..Concerns::default()
         })
@@ -259,14 +271,20 @@ impl LocalMachine {
         for state in [&self.state, &*self.replicated] {
             files.extend(state.opens_beneath(file).filter_map(|open| state.file_of(open)));
         }
+        let row = self.state.file(file).or_else(|| self.replicated.file(file));
+        let moved_dir = row.is_some_and(FileState::is_directory).then_some(file);
         Some(Concerns {
             files,
             names: vec![NameKey::of(from), NameKey::of(to)],
             dirs: vec![from.listed_in(), to.listed_in()],
+            moved_dir,
             delegated: source,
             needs_log: *link
                 || source != target
-                || self.replicated.delegation(file).is_some()
+                // A command about something beneath the directory may be on its way to the log.
+                || moved_dir.is_some()
+                || self.may_move_in_log(from)
+                || self.may_move_in_log(to)
                 || self.promises_names(found.share),
             is_under_way_here: false,
         })

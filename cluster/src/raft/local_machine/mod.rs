@@ -253,6 +253,11 @@ impl LocalMachine {
         if !needed.is_empty() {
             return undecided(Decision::Record(command, needed));
         }
+        // The log has the directory by now, so nothing new begins here beneath it. The log does not know what still goes on.
+        if concerns.moved_dir.is_some_and(|dir| self.state.beneath(dir).next().is_some()) {
+            sometimes!("rename_waits_for_a_step_decided_alone");
+            return undecided(Decision::Wait(command));
+        }
         let Concerns { delegated, files, names, .. } = concerns;
         let under_way = match delegated {
             Some(_) => self.under_way.begin(delegated, files, names),

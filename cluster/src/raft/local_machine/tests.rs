@@ -8,6 +8,8 @@ use crate::version::NEWEST;
 
 const NODE: NodeId = NodeId(1);
 const DIR: FileKey = FileKey { volume: VolumeId(1), file: 2 };
+/// A directory in [`DIR`].
+const INNER: FileKey = FileKey { volume: VolumeId(1), file: 3 };
 const FILE: FileKey = FileKey { volume: VolumeId(1), file: 10 };
 const CLIENT: ClientGuid = Guid([7; 16]);
 const GUID: CreateGuid = Guid([8; 16]);
@@ -233,4 +235,78 @@ fn a_request_can_be_cancelled_on_its_way_into_the_log() {
         panic!("the request waits in the log")
     };
     assert_eq!(wait, in_log);
+}
+
+/// Applies a command in the log. Returns its outcome.
+fn in_log(machine: &mut LocalMachine, command: Command) -> Outcome {
+    let (mut state, index) = (State::clone(&machine.replicated), machine.applied + 1);
+    let submit = SubmitId { node: NODE, incarnation: machine.life.incarnation, sequence: index };
+    let outcome = state.apply(index, &Entry { elapsed_nanos: 0, submit, command }).outcome;
+    machine.follow(Arc::new(state), index);
+    outcome
+}
+
+/// The place of `dir/inner/name`, or of `dir/inner` itself.
+fn in_inner(name: Option<&str>) -> Place {
+    let root = FileKey { file: 1, ..DIR };
+    match name {
+        Some(name) => {
+            Place { parent: INNER, ancestors: vec![root, DIR], path: format!("dir/inner/{name}") }
+        }
+        None => Place { parent: DIR, ancestors: vec![root], path: "dir/inner".to_owned() },
+    }
+}
+
+fn plain_terms(machine: &LocalMachine, access: AccessMask) -> OpenTerms {
+    let Command::OpenFile { terms, .. } = durable(machine, false) else {
+        unreachable!("the command opens a file")
+    };
+    OpenTerms { durability: Durability::None, create_guid: None, lease: None, access, ..terms }
+}
+
+/// Opens `dir/inner` in the log, and returns the command that renames it.
+fn rename_of_inner(machine: &mut LocalMachine) -> Command {
+    let terms = plain_terms(machine, AccessMask::DELETE);
+    let open = Command::OpenFile { terms, file: INNER, place: in_inner(None), directory: true };
+    let Outcome::Granted(grant) = in_log(machine, open) else { panic!("not granted") };
+    let to = Place { path: "dir/moved".to_owned(), ..in_inner(None) };
+    Command::BeginRename {
+        open: grant.open,
+        to,
+        replace: None,
+        replace_if_exists: false,
+        aside: None,
+        link: false,
+    }
+}
+
+#[test]
+fn nothing_is_decided_alone_beneath_a_directory_that_the_log_may_rename() {
+    let mut machine = machine(false);
+    rename_of_inner(&mut machine);
+    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
+    let open = Command::OpenFile {
+        terms: terms.clone(),
+        file: FILE,
+        place: place.clone(),
+        directory: false,
+    };
+    let create = Command::BeginCreate { terms, place, target: None, directory: false };
+    for command in [open, create] {
+        assert!(matches!(machine.decide(command, millis(1000)).0, Decision::InLog { .. }));
+    }
+}
+
+#[test]
+fn the_rename_of_a_directory_waits_for_a_create_that_was_decided_alone() {
+    let mut machine = machine(false);
+    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
+    let create = Command::BeginCreate { terms, place, target: None, directory: false };
+    let Decision::Here(Outcome::Intent { intent, .. }) = machine.decide(create, millis(0)).0 else {
+        panic!("not decided here")
+    };
+    let rename = rename_of_inner(&mut machine);
+    assert!(matches!(machine.decide(rename.clone(), millis(0)).0, Decision::Wait(_)));
+    machine.decide(Command::FailCreate { intent }, millis(0));
+    assert!(matches!(machine.decide(rename, millis(0)).0, Decision::InLog { .. }));
 }

@@ -76,11 +76,12 @@ impl Client {
         self.leave_unused().await;
         let probe = Probe { first, second, dir, name };
         let later = Duration::from_micros(self.later.below(LATER_MICROS));
-        match self.later.below(5) {
+        match self.later.below(6) {
             0 => probe.deletion().await,
             1 => probe.second_name().await,
             2 => probe.creation(later).await,
             3 => probe.rename(later).await,
+            4 => probe.directory_rename(later).await,
             _ => self.probe_durable_open(probe, caller, nodes).await,
         }
     }
@@ -210,6 +211,26 @@ impl Probe {
         first.close(held).await?;
         Ok(is_opened.then(|| format!("{name} is opened during a rename although it is not shared")))
     }
+
+    /// Renames the directory while the same node opens the file. A directory with an open file does not move.
+    async fn directory_rename(self, later: Duration) -> Probed {
+        let Probe { first, dir, name, .. } = self;
+        let (held, to) = (first.open(movable(&dir)).await?, format!("{dir}-moved"));
+        let opened = async {
+            sleep(later).await;
+            first.open(existing(&name)).await
+        };
+        let (renamed, opened) =
+            tokio::join!(first.set_name(held, FileInformationClass::RENAME, &to), opened);
+        renamed?;
+        first.close(opened?).await?;
+        Ok(Some(format!("{dir} is renamed although {name} is open")))
+    }
+}
+
+/// Opens a directory with the access that a rename needs.
+fn movable(dir: &str) -> CreateRequest {
+    CreateRequest { desired_access: AccessMask::DELETE, ..directory_request(dir) }
 }
 
 fn unshared(request: CreateRequest) -> CreateRequest {

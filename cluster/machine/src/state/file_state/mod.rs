@@ -63,6 +63,11 @@ impl FileState {
         self.directory
     }
 
+    /// True if the file is being renamed, or is open with the access that a rename needs.
+    pub fn may_move(&self) -> bool {
+        self.duty.is_some() || self.opens.any_may_delete()
+    }
+
     /// The step on the storage that is being carried out.
     pub fn duty(&self) -> Option<DutyId> {
         self.duty

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use holdfast_proto::types::OpenId;
+use holdfast_proto::types::{AccessMask, OpenId};
 use imbl::{OrdMap, OrdSet};
 
 use super::lease::LeaseId;
@@ -142,6 +142,13 @@ impl Opens {
         let opens = first.into_iter().flat_map(|first| self.by_id.range(first..));
         let opens = opens.map(|(_, open)| open.as_ref());
         opens.filter(move |open| open.share_mode().conflicts(mode))
+    }
+
+    /// True if an open has DELETE access. Takes no longer with many opens.
+    pub fn any_may_delete(&self) -> bool {
+        let sorted = self.orders.as_ref().and_then(|orders| orders.first_conflict(Part::NO_DELETE));
+        sorted.is_some()
+            || self.looked_through().any(|open| open.access.contains(AccessMask::DELETE))
     }
 
     /// Persistent opens whose clients are away, by id.

@@ -71,6 +71,12 @@ pub(super) struct Part {
 }
 
 impl Part {
+    /// Excludes exactly the opens with DELETE access.
+    pub const NO_DELETE: Part = Part {
+        needs: ShareAccess::NONE,
+        lets: ShareAccess(ShareAccess::READ.0 | ShareAccess::WRITE.0),
+    };
+
     pub fn excludes(self, other: Part) -> bool {
         !other.lets.contains(self.needs) || !self.lets.contains(other.needs)
     }
