@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use holdfast_proto::types::{FileKey, NodeId};
 
 use crate::change::ChangeFeed;
-use crate::command::{Command, NodeLife, SubmitId};
+use crate::command::{Command, DutyId, NodeLife, SubmitId};
 use crate::members::{ChangeStep, Member, MemberChange};
 use crate::outcome::Outcome;
 use crate::peer::{PeerReply, PeerRequest, PeerSilent};
@@ -50,6 +50,9 @@ pub trait Cluster: Send + Sync {
     /// True if the open of `command` can be served as a [`crate::state::TransientOpen`], which nothing records. Otherwise
     /// the command has to be submitted.
     async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError>;
+    /// True if the client of a deletion that the storage has carried out may get its response before
+    /// [`Command::EndDuty`] is in the log.
+    fn may_end_later(&self, duty: DutyId) -> bool;
     /// Returns a directory beneath which this node decides alone, because another node needs it. What clients of this
     /// node have open there is recorded in the log.
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError>;

@@ -181,11 +181,13 @@ pub enum PlantedBug {
     ReturnedDuringStep,
     /// A node opens a file by itself while the log renames a directory above the file.
     OpenedAloneBeneathRename,
+    /// A CLOSE is answered before the end of its deletion is in the log, although clients cache the directory.
+    DeletionEndsLaterEverywhere,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 85] = [
+    pub const ALL: [PlantedBug; 86] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -271,6 +273,7 @@ impl PlantedBug {
         PlantedBug::SecondNameUnnoticed,
         PlantedBug::ReturnedDuringStep,
         PlantedBug::OpenedAloneBeneathRename,
+        PlantedBug::DeletionEndsLaterEverywhere,
     ];
 
     /// The name used on the simulator's command line.
@@ -362,6 +365,7 @@ impl PlantedBug {
             PlantedBug::SecondNameUnnoticed => "second-name-unnoticed",
             PlantedBug::ReturnedDuringStep => "returned-during-step",
             PlantedBug::OpenedAloneBeneathRename => "opened-alone-beneath-rename",
+            PlantedBug::DeletionEndsLaterEverywhere => "deletion-ends-later-everywhere",
         }
     }
 

@@ -21,7 +21,8 @@ pub const FIRST: u32 = 1;
 ///   user may not read or record durable opens before they answer, and audit logs. Shares and groups that are imported
 ///   with everything that belongs to them. Kerberos keys of users.
 /// - 7: opens that their clients find again by an old name, however often the file was renamed.
-pub const NEWEST: u32 = 7;
+/// - 8: renames of directories that wait for deletions beneath them.
+pub const NEWEST: u32 = 8;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const BY_NAME: u32 = 4;
@@ -31,6 +32,8 @@ pub const DELEGATION: u32 = 5;
 pub const DOMAIN: u32 = 6;
 /// The version since which an open of a renamed file is reclaimed by any name.
 pub(crate) const RECLAIMED_BY_OLD_NAME: u32 = 7;
+/// The version since which the rename of a directory waits for deletions beneath it, instead of being refused.
+pub const RENAME_AWAITS_DELETIONS: u32 = 8;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

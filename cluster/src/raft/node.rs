@@ -20,7 +20,7 @@ use super::node_lease::lessor::{Condition, Lessor};
 use super::replica::Replica;
 use super::shutdown::Shutdown;
 use crate::change::ChangeFeed;
-use crate::command::{Command, NodeLife, SubmitId};
+use crate::command::{Command, DutyId, NodeLife, SubmitId};
 use crate::durations::Durations;
 use crate::handle::{Cluster, NodeLease, SubmitError};
 use crate::members::{ChangeStep, Member, MemberChange};
@@ -247,6 +247,10 @@ impl Cluster for Node {
 
     async fn allows_transient(&self, command: &Command) -> Result<bool, SubmitError> {
         self.decide_transient(command, SUBMIT_LIMIT).await
+    }
+
+    fn may_end_later(&self, duty: DutyId) -> bool {
+        self.replica.with_local(|local| local.may_end_later(duty)) == Some(true)
     }
 
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError> {

@@ -7,7 +7,7 @@ use crate::node::request::submit::submit_until_decided;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::{Command, IntentId, OpenRef, Place};
+use holdfast_cluster::command::{Command, DutyId, IntentId, OpenRef, Place};
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
@@ -29,14 +29,14 @@ const DELETION_LIMIT: Duration = Duration::from_secs(30);
 const DELETION_CHECK: Duration = Duration::from_millis(10);
 
 /// Carries a duty out and records its end in the log. Returns the storage's result, for a client
-/// that may wait for it.
+/// that may wait for it. If no client can tell the difference, the end is recorded after the return.
 pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     let life = node.cluster.life();
-    let _held = node.active_work.claim(WorkItem::Duty(duty.id)).await;
+    let held = node.active_work.claim(WorkItem::Duty(duty.id)).await;
     if let (true, DutyKind::Delete { file, place, .. }) =
         (planted::is(PlantedBug::DeletionByPath), &duty.kind)
     {
-        end(node, duty, true).await;
+        end(node, duty.id, true).await;
         tokio::spawn(remove_by_path(Arc::clone(node), file.volume, place.clone()));
         return Ok(());
     }
@@ -76,7 +76,16 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             false => warn!(duty = ?duty.id, path, %error, "the storage has refused to {step}"),
         }
     }
-    end(node, duty, result.is_ok()).await;
+    if result.is_ok() && node.cluster.may_end_later(duty.id) {
+        sometimes!("deletion_is_answered_before_its_end_is_recorded");
+        let (node, duty) = (Arc::clone(node), duty.id);
+        tokio::spawn(async move {
+            end(&node, duty, true).await;
+            drop(held);
+        });
+    } else {
+        end(node, duty.id, result.is_ok()).await;
+    }
     result
 }
 
@@ -161,13 +170,10 @@ async fn remove_by_path(node: Arc<Node>, volume: VolumeId, place: Place) {
     }
 }
 
-async fn end(node: &Arc<Node>, duty: &Duty, done: bool) {
-    let command = Command::EndDuty { duty: duty.id, done };
+async fn end(node: &Node, duty: DutyId, done: bool) {
+    let command = Command::EndDuty { duty, done };
     if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
-        warn!(
-            duty = ?duty.id,
-            "this incarnation has ended: another node has to finish a storage operation"
-        );
+        warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
     }
 }
 

@@ -100,6 +100,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
             Bug::ListingChangesBreakNothing,
             Bug::RemovalNotSynced,
             Bug::ListingToldBeforeDeletion,
+            Bug::DeletionEndsLaterEverywhere,
         ],
     ),
     ("recorded steps", &[Bug::UnansweredStepFails]),

@@ -163,7 +163,7 @@ impl Plan {
         // Nodes rarely decide alone where clients crowd together, as they do in most situations.
         let is_alone = planted.is_some_and(|bug| DELEGATION_BUGS.contains(&bug));
         let mut plan = Plan { planted, ..Plan::draw(seed, asks, !is_alone) };
-        if is_alone {
+        if is_alone || planted == Some(PlantedBug::DeletionEndsLaterEverywhere) {
             plan.extras.delegation = Some(Duration::from_millis(10));
         }
         if planted.is_some_and(|bug| PROBED_BUGS.contains(&bug)) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::change::ChangeFeed;
-use holdfast_cluster::command::{Command, NodeLife, SubmitId};
+use holdfast_cluster::command::{Command, DutyId, NodeLife, SubmitId};
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::handle::{Cluster, NodeLease, SubmitError};
@@ -255,6 +255,10 @@ impl<C: Cluster> Cluster for Slowed<C> {
         let allowed = self.inner.allows_transient(command).await;
         self.step().await;
         allowed
+    }
+
+    fn may_end_later(&self, duty: DutyId) -> bool {
+        self.inner.may_end_later(duty)
     }
 
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError> {

@@ -3,10 +3,12 @@
 
 use holdfast_proto::types::{CreateGuid, CreateOptions, FileKey, ShareId};
 
-use super::LocalMachine;
-use crate::command::{Command, Durability, OpenRef, OpenTerms, Place};
+use super::{LocalMachine, is_cached};
+use crate::command::{Command, Durability, DutyId, OpenRef, OpenTerms, Place};
+use crate::outcome::DutyKind;
 use crate::planted::{self, PlantedBug};
 use crate::state::{FileState, GuidUse, LeaseId, NameKey, Open, TransientOpen};
+use crate::version::RENAME_AWAITS_DELETIONS;
 
 /// What the decision about a command depends on.
 #[derive(Default)]
@@ -159,6 +161,24 @@ impl LocalMachine {
     pub fn holds_file_of(&self, open: TransientOpen<'_>) -> bool {
         let dir = self.own(open.place, Some(open.file));
         !open.terms.linked && dir.is_some_and(|dir| !self.returning.contains(&dir))
+    }
+
+    /// True if no client can tell whether the log has recorded the end of a deletion that the storage has carried out. No
+    /// client may cache the directory's listing then, and no other node may be about to let one do so.
+    pub fn may_end_later(&self, duty: DutyId) -> bool {
+        let record = self.replicated.duty(duty);
+        let Some(DutyKind::Delete { file, place, directory: false }) =
+            record.map(|record| &record.duty.kind)
+        else {
+            return false;
+        };
+        let is_held = self.own(place, None).is_some_and(|dir| !self.returning.contains(&dir));
+        let is_listed =
+            [&self.state, &*self.replicated].iter().any(|it| is_cached(it, place.parent));
+        self.replicated.version() >= RENAME_AWAITS_DELETIONS
+            && !place.is_stream()
+            && self.replicated.file(*file).is_some_and(|file| file.open_count() == 0)
+            && (is_held && !is_listed || planted::is(PlantedBug::DeletionEndsLaterEverywhere))
     }
 
     /// The directory of this node in which a place lies.

@@ -310,3 +310,41 @@ fn the_rename_of_a_directory_waits_for_a_create_that_was_decided_alone() {
     machine.decide(Command::FailCreate { intent }, millis(0));
     assert!(matches!(machine.decide(rename, millis(0)).0, Decision::InLog { .. }));
 }
+
+/// Opens `dir/file` in the log and closes it. Returns the duty to delete it.
+fn deletion_in_log(machine: &mut LocalMachine) -> DutyId {
+    let Command::OpenFile { file, place, .. } = durable(machine, false) else {
+        unreachable!("the command opens a file")
+    };
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let terms = OpenTerms { create_options, ..plain_terms(machine, AccessMask::DELETE) };
+    let open = Command::OpenFile { terms, file, place, directory: false };
+    let Outcome::Granted(grant) = in_log(machine, open) else { panic!("not granted") };
+    let (open, changed) = (grant.open, CompletionFilter::NONE);
+    match in_log(machine, Command::CloseOpen { open, abandoned: false, unchanged: true, changed }) {
+        Outcome::Closed { duty: Some(duty) } => duty.id,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_deletion_may_end_later_only_in_a_directory_that_the_node_keeps() {
+    let mut machine = machine(false);
+    let duty = deletion_in_log(&mut machine);
+    assert!(machine.may_end_later(duty));
+    assert!(machine.begin_return(DIR));
+    assert!(!machine.may_end_later(duty));
+}
+
+#[test]
+fn a_deletion_may_not_end_later_if_a_client_caches_the_listing() {
+    let mut machine = machine(false);
+    let duty = deletion_in_log(&mut machine);
+    let lease =
+        LeaseRequest { key: LEASE, state: LeaseState::RH, parent_key: None, epoch: 0, version: 2 };
+    let terms = OpenTerms { lease: Some(lease), ..plain_terms(&machine, AccessMask::READ_DATA) };
+    let place = machine.replicated.delegation(DIR).unwrap().place.clone();
+    let list = Command::OpenFile { terms, file: DIR, place, directory: true };
+    assert!(matches!(machine.decide(list, millis(0)).0, Decision::Here(Outcome::Granted(_))));
+    assert!(!machine.may_end_later(duty));
+}

@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::{Command, FenceProof, NodeIdentity, NodeLife, SubmitId, Timers};
+use holdfast_cluster::command::{
+    Command, DutyId, FenceProof, NodeIdentity, NodeLife, SubmitId, Timers,
+};
 use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::members::{ChangeStep, Member, MemberChange};
 use holdfast_cluster::outcome::{Outcome, Refusal};
@@ -253,6 +255,11 @@ impl Cluster for LocalCluster {
         self.need_leader()?;
         let open = TransientOpen::of(command);
         Ok(open.is_some_and(|open| self.state().allows_transient(self.life, open)))
+    }
+
+    /// This cluster delegates no directory.
+    fn may_end_later(&self, _duty: DutyId) -> bool {
+        false
     }
 
     /// This cluster decides everything in its log.

@@ -76,12 +76,13 @@ impl Client {
         self.leave_unused().await;
         let probe = Probe { first, second, dir, name };
         let later = Duration::from_micros(self.later.below(LATER_MICROS));
-        match self.later.below(6) {
+        match self.later.below(7) {
             0 => probe.deletion().await,
             1 => probe.second_name().await,
             2 => probe.creation(later).await,
             3 => probe.rename(later).await,
             4 => probe.directory_rename(later).await,
+            5 => probe.rename_after_deletion().await,
             _ => self.probe_durable_open(probe, caller, nodes).await,
         }
     }
@@ -225,6 +226,25 @@ impl Probe {
         renamed?;
         first.close(opened?).await?;
         Ok(Some(format!("{dir} is renamed although {name} is open")))
+    }
+
+    /// Deletes the file and renames its directory at once. The deletion is no reason to refuse that.
+    async fn rename_after_deletion(self) -> Probed {
+        let Probe { first, dir, name, .. } = self;
+        let file = CreateRequest { desired_access: AccessMask::DELETE, ..existing(&name) };
+        let (held, file) = (first.open(movable(&dir)).await?, first.open(file).await?);
+        let to = format!("{dir}-moved");
+        // This attempt also moves both opens into the log.
+        let while_open = first.ask_for_name(held, FileInformationClass::RENAME, &to).await?;
+        if while_open.is_success() {
+            return Ok(Some(format!("{dir} is renamed although {name} is open")));
+        }
+        first.set_delete_pending(file, true).await?;
+        first.close(file).await?;
+        let renamed = first.ask_for_name(held, FileInformationClass::RENAME, &to).await?;
+        first.close(held).await?;
+        let is_refused = renamed == NtStatus::ACCESS_DENIED;
+        Ok(is_refused.then(|| format!("{dir} cannot be renamed although {name} is deleted")))
     }
 }
 

@@ -83,8 +83,18 @@ impl Prober {
         class: FileInformationClass,
         name: &str,
     ) -> Result<(), Interrupted> {
+        self.ask_for_name(file, class, name).await?.is_success().then_some(()).ok_or(Interrupted)
+    }
+
+    /// Like [`Self::set_name`], but returns the status.
+    pub async fn ask_for_name(
+        &self,
+        file: FileId,
+        class: FileInformationClass,
+        name: &str,
+    ) -> Result<NtStatus, NoAnswer> {
         let name = FileRenameInformation { name: name.to_owned(), ..Default::default() };
-        self.need(set_info(file, class, name.to_bytes())).await.map(drop)
+        Ok(self.ask(set_info(file, class, name.to_bytes())).await?.0)
     }
 
     /// Opens a file, reads its attributes and closes it in one compound. Returns the status of the CREATE.

@@ -3,9 +3,10 @@
 use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
 
 use crate::apply::*;
-use crate::command::Place;
+use crate::command::{DutyId, Place};
 use crate::outcome::{Duty, DutyKind};
 use crate::state::{Beneath, Contender, FileState, LeaseId, Open, ShareMode, surplus};
+use crate::version::RENAME_AWAITS_DELETIONS;
 
 impl Transition<'_> {
     pub(in crate::apply) fn begin_rename(&mut self, who: SubmitId, command: &Command) -> Decided {
@@ -189,9 +190,8 @@ impl Transition<'_> {
         for beneath in beneath(self.state) {
             match beneath {
                 Beneath::Open(below) => in_the_way.extend(self.state.file_of(below)),
-                Beneath::Intent(_) | Beneath::Duty(_) => {
-                    return Some(Refusal::AccessDenied.into());
-                }
+                Beneath::Duty(duty) => return Some(self.meet_duty_beneath(duty)),
+                Beneath::Intent(_) => return Some(Refusal::AccessDenied.into()),
             }
         }
         // One file may have thousands of these opens.
@@ -211,6 +211,20 @@ impl Transition<'_> {
             return Some(Refusal::AccessDenied.into());
         }
         waits
+    }
+
+    /// The rename of a directory waits for a deletion beneath it, whose client may have got its response already. Another
+    /// storage step means that a file is open there.
+    fn meet_duty_beneath(&self, duty: DutyId) -> Decided {
+        match self.state.duty(duty).map(|record| &record.duty.kind) {
+            Some(DutyKind::Delete { file, .. })
+                if self.state.version() >= RENAME_AWAITS_DELETIONS =>
+            {
+                sometimes!("rename_waits_for_a_deletion_beneath");
+                Decided::Wait(WaitOn::File(*file))
+            }
+            _ => Refusal::AccessDenied.into(),
+        }
     }
 
     /// True if an open of the file stays whatever is broken: one without a handle lease, or a
