@@ -1,12 +1,14 @@
 """What only some file systems can do: files that share their room, and snapshots; and a disk below a share. Samba's clients against
-clusters whose files lie on XFS and btrfs, each in an image of its own. Needs root, for the mounts."""
+clusters whose files lie on XFS, btrfs and ext4, each in an image of its own. Needs root, for the mounts."""
 import argparse
 import contextlib
 import datetime
+import fcntl
 import os
 import pathlib
 import re
 import signal
+import struct
 import subprocess
 import sys
 import tempfile
@@ -18,8 +20,10 @@ sys.path.insert(0, str(TESTS / "clients"))
 from devcluster import DevCluster, binary
 from smbtools import Smbclient, run
 
-MAKE = {"xfs": ["mkfs.xfs", "-q"], "btrfs": ["mkfs.btrfs", "-q"]}
+MAKE = {"xfs": ["mkfs.xfs", "-q"], "btrfs": ["mkfs.btrfs", "-q"], "ext4": ["mkfs.ext4", "-q"]}
 IMAGE_BYTES = 1 << 30
+# Stops a file system as a power cut does: nothing is written any more.
+FS_IOC_SHUTDOWN, WITHOUT_JOURNAL_FLUSH = 0x8004587D, 2
 # Nothing is compressed, and the tests of Samba's bugs ask for what is on Samba's own test servers.
 MAY_SKIP = re.compile(r"compress|bug1\d+")
 
@@ -52,30 +56,56 @@ def controls(mount):
         raise AssertionError(f"skipped: {', '.join(sorted(skipped))}")
 
 
+def change_volume(cluster, lines):
+    """Restarts a cluster of one node with other settings of its volume."""
+    settings = cluster.node_dir(1) / "node.toml"
+    text, changed = re.subn(r"(\[\[volume\]\]\nid = 1\n)path = .*", rf"\1{lines}", settings.read_text())
+    if changed != 1:
+        raise AssertionError(f"no volume in {settings}:\n{text}")
+    settings.write_text(text)
+    # It is started again, with the settings as they are now.
+    before = cluster.pid(1)
+    os.kill(before, signal.SIGTERM)
+    while cluster.pid(1) == before:
+        time.sleep(0.05)
+    # The new volume has no mark yet, so the node waits.
+    adopt = [binary(), "cluster", "adopt-volume", "1", "--node-dir", cluster.node_dir(1)]
+    while subprocess.run(adopt, check=False, capture_output=True).returncode != 0:
+        time.sleep(0.2)
+    cluster.wait_all()
+
+
+def new_names_after_power_cut(mount):
+    """Files and folders that a continuously available share has created keep their attributes through a power cut."""
+    volume = mount / "cut"
+    volume.mkdir()
+
+    def attributes():
+        return {name: {key: os.getxattr(volume / name, key) for key in os.listxattr(volume / name)}
+                for name in ("folder", "folder/file")}
+
+    with DevCluster(nodes=1) as cluster:
+        change_volume(cluster, f'path = "{volume}"')
+        empty = cluster.dir / "empty"
+        empty.touch()
+        Smbclient.of(cluster, 1).do("mkdir folder", f"put {empty} folder\\file")
+        before = attributes()
+        root = os.open(mount, os.O_RDONLY)
+        fcntl.ioctl(root, FS_IOC_SHUTDOWN, struct.pack("I", WITHOUT_JOURNAL_FLUSH))
+        os.close(root)
+    run("umount", mount)
+    run("mount", "-o", "loop", mount.with_name("image"), mount)
+    if not all(before.values()) or attributes() != before:
+        raise AssertionError(f"before the power cut: {before}\nafterwards: {attributes()}")
+
+
 def versions(mount):
     """A snapshot is seen as a previous version."""
     volume, name = mount / "volume", "%Y-%m-%dT%H%M%SZ"
     run("btrfs", "subvolume", "create", volume)
     tempfile.tempdir = str(mount)
     with DevCluster(nodes=1) as cluster:
-        settings = cluster.node_dir(1) / "node.toml"
-        text, changed = re.subn(
-            r"(\[\[volume\]\]\nid = 1\n)path = .*", rf'\1path = "{volume}"\nsnapshots = ".past/{name}"', settings.read_text()
-        )
-        if changed != 1:
-            raise AssertionError(f"no volume in {settings}:\n{text}")
-        settings.write_text(text)
-        # It is started again, with the settings as they are now.
-        before = cluster.pid(1)
-        os.kill(before, signal.SIGTERM)
-        while cluster.pid(1) == before:
-            time.sleep(0.05)
-        # The new volume has no mark yet, so the node waits.
-        adopt = [binary(), "cluster", "adopt-volume", "1", "--node-dir", cluster.node_dir(1)]
-        while subprocess.run(adopt, check=False, capture_output=True).returncode != 0:
-            time.sleep(0.2)
-        cluster.wait_all()
-
+        change_volume(cluster, f'path = "{volume}"\nsnapshots = ".past/{name}"')
         client = Smbclient.of(cluster, 1)
         here = cluster.dir / "file"
         here.write_text("as it was")
@@ -130,16 +160,16 @@ def main():
     if os.geteuid() != 0 or not pathlib.Path("/dev/loop-control").exists():
         print("left out: nothing can be mounted without root and loop devices")
         return
-    for kind in MAKE:
+    checks = {
+        "xfs": [controls, disk_below, new_names_after_power_cut],
+        "btrfs": [controls, versions],
+        "ext4": [new_names_after_power_cut],
+    }
+    for kind, of_kind in checks.items():
         with mounted(kind) as mount:
-            controls(mount)
-            print(f"{kind}: sparse files, trims, shared extents", flush=True)
-            if kind == "xfs":
-                disk_below(mount)
-                print(f"{kind}: mounted below a share", flush=True)
-            if kind == "btrfs":
-                versions(mount)
-                print(f"{kind}: a snapshot as a previous version", flush=True)
+            for check in of_kind:
+                check(mount)
+                print(f"{kind}: {check.__doc__}", flush=True)
 
 
 if __name__ == "__main__":

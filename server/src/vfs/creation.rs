@@ -40,7 +40,7 @@ pub struct NewNode {
     pub security: Option<Bytes>,
     /// Extended attributes: names and values.
     pub attributes_extended: Vec<(String, Bytes)>,
-    /// True if the object must be stable before the call returns. Its *name* becomes stable with
+    /// True if the object must be stable no later than its name, which becomes stable with
     /// [`Vfs::sync_dir`](super::Vfs::sync_dir).
     pub stable: bool,
 }

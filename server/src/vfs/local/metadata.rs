@@ -9,6 +9,7 @@ use rustix::io::Errno;
 
 use super::dos_attributes::{Changed, DOS_ATTRIBUTE, DosAttributes};
 use super::errno::on;
+use super::journal::device_of;
 use super::reparse;
 use super::security::store_security;
 use super::sync_group::sync_failed;
@@ -41,7 +42,7 @@ impl Volume {
         if new.kind == FileKind::File && new.allocation > 0 {
             reserve(fd.as_fd(), new.allocation)?;
         }
-        if new.stable {
+        if new.stable && self.journaled != Some(device_of(statx)) {
             rustix::fs::fsync(fd).map_err(sync_failed)?;
         }
         Ok(())

@@ -20,6 +20,7 @@ mod host_changes;
 mod identity;
 mod in_memory;
 mod inherited;
+mod journal;
 mod listing;
 mod metadata;
 mod name_cache;

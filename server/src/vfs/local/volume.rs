@@ -23,6 +23,7 @@ use super::hidden_folders::{folds_names, open_staging};
 use super::host_changes::HostWatches;
 use super::identity::{self, Identity, OF_THE_PAST, Subvolume, has_birth_time};
 use super::in_memory;
+use super::journal::{Device, journaled_device};
 use super::listing::KeptNames;
 use super::metadata::room_of_extended;
 use super::name_cache::NameCache;
@@ -46,8 +47,8 @@ pub(super) const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
 pub(super) const DIRECTORY_MODE: Mode = Mode::RWXU;
 
 /// Types of file systems in `statfs`.
-const EXT4: u64 = 0xef53;
-const XFS: u64 = 0x5846_5342;
+pub(super) const EXT4: u64 = 0xef53;
+pub(super) const XFS: u64 = 0x5846_5342;
 const BTRFS: u64 = 0x9123_683e;
 const TMPFS: u64 = 0x0102_1994;
 
@@ -89,6 +90,8 @@ pub(super) struct Volume {
     /// leaving the task. On other ones, reading them may mean waiting for another host.
     pub(super) stats_at_once: bool,
     pub(super) on_nfs: bool,
+    /// The device of the root, if new objects on it become stable with their names.
+    pub(super) journaled: Option<Device>,
     /// Every change of a file gives it another change time.
     changes_exactly: bool,
     kept_attributes: AttributeCache<DosAttributes>,
@@ -162,6 +165,7 @@ impl Volume {
             snapshot_depth: 0,
             stats_at_once,
             on_nfs: is_nfs(root.as_fd()),
+            journaled: journaled_device(root.as_fd()),
             changes_exactly,
             kept_attributes: AttributeCache::new(at_once),
             kept_security: AttributeCache::new(at_once),
@@ -482,7 +486,7 @@ fn file_time(seconds: i64, nanos: u32) -> FileTime {
 }
 
 /// True if the file system has one of these types.
-fn is_one_of(root: BorrowedFd<'_>, types: &[u64]) -> bool {
+pub(super) fn is_one_of(root: BorrowedFd<'_>, types: &[u64]) -> bool {
     rustix::fs::fstatfs(root).is_ok_and(|stat| types.contains(&(stat.f_type as u64)))
 }
 
