@@ -19,7 +19,7 @@ use crate::node::active_work::WorkItem;
 use crate::node::request::Failure;
 use crate::node::{Node, places};
 use crate::ports::{SubmitError, Vfs};
-use crate::vfs::{IntentMark, Named, RenameMode, VfsError};
+use crate::vfs::{DirRef, IntentMark, Named, RenameMode, VfsError};
 
 /// Pause before a step is tried again because the storage did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -198,13 +198,7 @@ async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             if !syncs_deletions(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
                 return Ok(());
             }
-            match vfs.sync_dir(node.issuer(), &dir).await {
-                // What held the name was removed meanwhile, and the name with it.
-                Err(VfsError::NotFound | VfsError::PathNotFound | VfsError::Replaced { .. }) => {
-                    Ok(())
-                }
-                synced => synced,
-            }
+            sync_unless_gone(node, &**vfs, &dir).await
         }
         DutyKind::Rename { file, from, to, replace, aside, link, .. } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
@@ -233,6 +227,18 @@ async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             }
             Ok(())
         }
+    }
+}
+
+/// True if a call on a directory has failed because the directory was removed, and its names with it.
+fn is_gone(error: &VfsError) -> bool {
+    matches!(error, VfsError::NotFound | VfsError::PathNotFound | VfsError::Replaced { .. })
+}
+
+async fn sync_unless_gone(node: &Node, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
+    match vfs.sync_dir(node.issuer(), dir).await {
+        Err(error) if is_gone(&error) => Ok(()),
+        synced => synced,
     }
 }
 
@@ -387,7 +393,11 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
     let vfs = node.volume(record.place.parent.volume).ok_or(VfsError::NotSupported)?;
     let dir = places::parent_dir(&record.place)?;
     let mark = IntentMark(u128::from(intent.0));
-    let found = vfs.find_mark(node.issuer(), &dir, record.place.name()).await?;
+    let found = match vfs.find_mark(node.issuer(), &dir, record.place.name()).await {
+        // An intent does not keep clients from deleting a directory that is still empty.
+        Err(error) if is_gone(&error) => None,
+        found => found?,
+    };
     // Done while the log still records that this node uses the volume.
     if let Err(error) = vfs.discard_staged(node.issuer(), mark).await {
         warn!(?intent, %error, "cannot remove a staged file");
@@ -407,7 +417,7 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
             sometimes!("file_of_a_lost_create_was_never_made");
             // A CREATE that cannot be sent again leaves no mark. Its file may exist, and the next
             // client that opens it relies on its name.
-            vfs.sync_dir(node.issuer(), &dir).await?;
+            sync_unless_gone(node, &**vfs, &dir).await?;
             Ok(Some(Command::FailCreate { intent }))
         }
     }
@@ -417,11 +427,12 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_cluster::command::{Durability, OpenTerms};
     use holdfast_proto::msg::create::ImpersonationLevel;
     use holdfast_proto::msg::{CreateRequest, Response};
     use holdfast_proto::types::{
         AccessMask, CreateDisposition, CreateOptions, FileAttributes, OplockLevel, ShareAccess,
-        VolumeId,
+        Sid, VolumeId,
     };
 
     use super::*;
@@ -463,6 +474,42 @@ mod tests {
         let DutyKind::Delete { place, .. } = &mut duty.kind else { panic!("{duty:?}") };
         place.path = "gone/f".to_owned();
         assert_eq!(step(&node, &duty).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_interrupted_create_fails_if_its_directory_is_gone() {
+        let (node, cluster, duty, _client) = deleting().await;
+        let DutyKind::Delete { place, .. } = duty.kind else { panic!("{duty:?}") };
+        let state = cluster.state();
+        let (session, record) = state.sessions().next().expect("a session");
+        let terms = OpenTerms {
+            session,
+            client_guid: record.client_guid,
+            owner: Sid::new(5, &[18]),
+            share: duty.share,
+            desired_access_raw: AccessMask::FILE_ALL,
+            access: AccessMask::FILE_ALL,
+            share_access: ShareAccess::NONE,
+            disposition: CreateDisposition::CREATE,
+            create_options_raw: CreateOptions::NONE,
+            create_options: CreateOptions::NONE,
+            file_attributes: FileAttributes::NORMAL,
+            durability: Durability::None,
+            create_guid: None,
+            replay: false,
+            lease: None,
+            oplock: 0,
+            channel_sequence: 0,
+            continuously_available: true,
+            app_instance: None,
+            may_read: true,
+            linked: false,
+        };
+        let place = Place { path: "gone/new".to_owned(), ..place };
+        let begun =
+            cluster.apply(Command::BeginCreate { terms, place, target: None, directory: false });
+        let Outcome::Intent { intent, .. } = begun else { panic!("{begun:?}") };
+        assert_eq!(decide_intent(&node, intent).await, Ok(Some(Command::FailCreate { intent })));
     }
 
     #[tokio::test]
