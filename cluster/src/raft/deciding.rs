@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::local_machine::{self, Decision, UnderWay, join};
 use super::node::Node;
 use super::submit::submitter::Submitter;
-use crate::command::{Command, NodeLife, SubmitId};
+use crate::command::{Command, NodeLife, Place, SubmitId};
 use crate::handle::{Cluster, SubmitError};
 use crate::outcome::{Outcome, Refusal};
 use crate::peer::{PeerReply, PeerRequest};
@@ -27,8 +27,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 /// A holder that has not answered for this long is reported as stuck.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// How long the request for a directory may take.
-const DELEGATE_LIMIT: Duration = Duration::from_secs(5);
+/// How long one attempt to ask for a directory may take.
+const DELEGATE_ATTEMPT: Duration = Duration::from_secs(5);
 /// How often deadlines are checked that this node carries out alone.
 const TICK: Duration = Duration::from_millis(50);
 /// How often it is checked whether directories are unused.
@@ -157,12 +157,7 @@ impl Node {
         let wanted = self.replica.with_local(|local| local.wanted(command, now));
         if let Some(Some((dir, place))) = wanted {
             let submitter = Arc::clone(&self.submitter);
-            tokio::spawn(async move {
-                let command = Command::Delegate { dir, place };
-                // Without the directory, commands go on being decided in the log.
-                let decided = submitter.submit(command, DELEGATE_LIMIT).await;
-                tracing::debug!(%dir, ?decided, "asked to decide alone beneath a directory");
-            });
+            tokio::spawn(async move { delegate(&submitter, dir, place).await });
         }
     }
 
@@ -215,9 +210,22 @@ pub(super) async fn tick_alone(submitter: Arc<Submitter>) {
             return;
         }
         if let Some(Some((dir, place))) = submitter.replica.with_local(|local| local.to_renew()) {
-            let command = Command::Delegate { dir, place };
-            // Tried again with the next tick.
-            let _ = submitter.submit(command, DELEGATE_LIMIT).await;
+            let submitter = Arc::clone(&submitter);
+            tokio::spawn(async move { delegate(&submitter, dir, place).await });
+        }
+    }
+}
+
+/// Asks the log for a directory, unless such a request is under way. Without the directory, commands go on being decided
+/// in the log. The request is repeated until its outcome is known, because [`Mark`] relies on that.
+async fn delegate(submitter: &Submitter, dir: FileKey, place: Place) {
+    let Ok(_delegating) = submitter.delegating.try_lock() else { return };
+    let (id, command) = (submitter.next_id(), Command::Delegate { dir, place });
+    loop {
+        let decided = submitter.submit_as(id, command.clone(), DELEGATE_ATTEMPT).await;
+        if decided != Err(SubmitError::Unknown) {
+            tracing::debug!(%dir, ?decided, "asked to decide alone beneath a directory");
+            return;
         }
     }
 }
@@ -246,14 +254,18 @@ impl Drop for Mark<'_> {
         if under_way.is_empty() {
             return;
         }
-        sometimes!("delegation_ends_because_an_outcome_is_unknown");
         let submitter = Arc::clone(self.submitter);
         tokio::spawn(async move {
-            if let Some(dir) = under_way.delegated
-                && submitter.replica.with_local(|local| local.begin_return(dir)) == Some(true)
-                && local_machine::give_back(&submitter, dir).await.is_err()
-            {
-                return;
+            // A request for the directory that is under way may be older than the command.
+            drop(submitter.delegating.lock().await);
+            let to_return = submitter.replica.with_local(|local| {
+                local.held_above(&under_way).filter(|dir| local.begin_return(*dir))
+            });
+            if let Some(Some(dir)) = to_return {
+                sometimes!("delegation_ends_because_an_outcome_is_unknown");
+                if local_machine::give_back(&submitter, dir).await.is_err() {
+                    return;
+                }
             }
             submitter.replica.with_local(|local| local.end_under_way(&under_way));
         });

@@ -9,8 +9,8 @@ use crate::state::NameKey;
 /// What one command concerns.
 #[derive(Default)]
 pub struct UnderWay {
-    /// The delegated directory in which it happens.
-    pub delegated: Option<FileKey>,
+    /// The directories whose delegation would cover the command.
+    pub above: Vec<FileKey>,
     files: Vec<FileKey>,
     names: Vec<NameKey>,
 }
@@ -32,7 +32,7 @@ pub(super) struct Marks {
 impl Marks {
     pub fn begin(
         &mut self,
-        delegated: Option<FileKey>,
+        above: Vec<FileKey>,
         files: Vec<FileKey>,
         names: Vec<NameKey>,
     ) -> UnderWay {
@@ -42,7 +42,7 @@ impl Marks {
         for name in &names {
             *self.names.entry(name.clone()).or_default() += 1;
         }
-        UnderWay { delegated, files, names }
+        UnderWay { above, files, names }
     }
 
     pub fn end(&mut self, under_way: &UnderWay) {

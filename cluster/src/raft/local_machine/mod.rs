@@ -28,7 +28,7 @@ use crate::log_time::LogTime;
 use crate::outcome::{Duty, Outcome, Refusal};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
-use crate::state::{Applied, Entry, State, limits};
+use crate::state::{Applied, Entry, NameKey, State, limits};
 use concerns::Concerns;
 pub use give_back::{give_back, record};
 use late_records::LateRecords;
@@ -231,7 +231,8 @@ impl LocalMachine {
             _ => {}
         }
         let Some(concerns) = self.concerns(&command) else {
-            return undecided(Decision::in_log(command));
+            let under_way = self.mark_undelegated(&command);
+            return undecided(Decision::InLog { command, under_way, here: None });
         };
         if concerns.is_under_way_here {
             return self.decide_here(command, now);
@@ -260,10 +261,24 @@ impl LocalMachine {
         }
         let Concerns { delegated, files, names, .. } = concerns;
         let under_way = match delegated {
-            Some(_) => self.under_way.begin(delegated, files, names),
-            None => UnderWay::default(),
+            Some(dir) => self.under_way.begin(vec![dir], files, names),
+            None => self.mark_undelegated(&command),
         };
         undecided(Decision::InLog { command, under_way, here: None })
+    }
+
+    /// Marks what a command opens or names outside the directories of this node. This node may get the directory before
+    /// the log has decided the command, and must not decide about the same file or name meanwhile.
+    fn mark_undelegated(&mut self, command: &Command) -> UnderWay {
+        let (place, file) = match command {
+            Command::OpenFile { place, file, .. } => (place, Some(*file)),
+            Command::BeginCreate { place, target, .. } => (place, *target),
+            Command::BeginRename { to, replace, .. } => (to, *replace),
+            _ => return UnderWay::default(),
+        };
+        let above = place.ancestors.iter().copied().chain([place.parent]).chain(file).collect();
+        let files = file.into_iter().chain(place.is_stream().then_some(place.parent)).collect();
+        self.under_way.begin(above, files, vec![NameKey::of(place)])
     }
 
     fn decide_here(&mut self, command: Command, now: Duration) -> (Decision, Option<Applied>) {
@@ -443,6 +458,14 @@ impl LocalMachine {
     /// Ends the mark of a command that was on its way to the log.
     pub fn end_under_way(&mut self, under_way: &UnderWay) {
         self.under_way.end(under_way);
+    }
+
+    /// The directory of this node that covers a command on its way to the log.
+    pub fn held_above(&self, under_way: &UnderWay) -> Option<FileKey> {
+        let is_held = |dir: &FileKey| {
+            self.replicated.delegation(*dir).is_some_and(|it| it.holder == self.life)
+        };
+        under_way.above.iter().copied().find(is_held)
     }
 
     /// Begins to return a directory: nothing new is decided beneath it. False if that was begun before.

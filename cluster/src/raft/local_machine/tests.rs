@@ -348,3 +348,18 @@ fn a_deletion_may_not_end_later_if_a_client_caches_the_listing() {
     assert!(matches!(machine.decide(list, millis(0)).0, Decision::Here(Outcome::Granted(_))));
     assert!(!machine.may_end_later(duty));
 }
+
+#[test]
+fn a_file_on_its_way_to_the_log_stays_there_when_its_directory_is_delegated() {
+    let mut machine = machine(false);
+    let place = machine.replicated.delegation(DIR).unwrap().place.clone();
+    in_log(&mut machine, Command::RecordFiles { files: Vec::new(), returned: Some(DIR) });
+    let open = durable(&machine, false);
+    let Decision::InLog { under_way, .. } = machine.decide(open.clone(), millis(0)).0 else {
+        panic!("not decided in the log")
+    };
+    assert_eq!(machine.held_above(&under_way), None);
+    assert_eq!(in_log(&mut machine, Command::Delegate { dir: DIR, place }), Outcome::Done);
+    assert!(matches!(machine.decide(open, millis(0)).0, Decision::InLog { .. }));
+    assert_eq!(machine.held_above(&under_way), Some(DIR), "to return if the outcome stays unknown");
+}

@@ -381,6 +381,7 @@ impl Starting {
             closing: self.closing.clone(),
             // Before the join, ids belong to no incarnation, and must differ from those of an earlier boot.
             sequence: AtomicU64::new(self.ports.random.next_u64() >> 1),
+            delegating: Default::default(),
             turns: SubmitLimiter::new({
                 let (log, raft) = (log.clone(), raft.clone());
                 move || match raft.as_leader() {

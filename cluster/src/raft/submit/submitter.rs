@@ -46,6 +46,8 @@ pub struct Submitter {
     pub closing: Arc<Shutdown>,
     pub sequence: AtomicU64,
     pub turns: SubmitLimiter,
+    /// Locked while the outcome of a [`Command::Delegate`] of this node is unknown.
+    pub delegating: tokio::sync::Mutex<()>,
     pub clock: Arc<dyn Clock>,
     /// How long commands of this node took until they were applied here.
     pub commits: Arc<Durations>,
