@@ -56,6 +56,9 @@ impl Node {
                 }
                 Decision::InLog { command, under_way, here } => {
                     let mark = Mark { submitter: &self.submitter, under_way };
+                    if let Command::OpenFile { file, directory: true, .. } = &command {
+                        self.wait_for_changes_in(*file, deadline).await?;
+                    }
                     let left = deadline.saturating_duration_since(Instant::now());
                     let decided = Box::pin(self.submitter.submit(command.clone(), left)).await?;
                     mark.end();
@@ -80,6 +83,22 @@ impl Node {
                 return Err(SubmitError::Unknown);
             }
         }
+    }
+
+    /// Waits for the changes that this node has decided alone in a directory, before the log grants a lease on it. The
+    /// directory must be marked, so that no further ones begin.
+    async fn wait_for_changes_in(
+        &self,
+        dir: FileKey,
+        deadline: Instant,
+    ) -> Result<(), SubmitError> {
+        while self.replica.with_local(|local| local.is_changing(dir)) == Some(true) {
+            if Instant::now() >= deadline {
+                return Err(SubmitError::Unknown);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Finds out whether an open can be served without being recorded. Outside the directories of this node, that needs

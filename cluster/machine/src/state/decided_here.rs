@@ -77,6 +77,15 @@ impl State {
         self.beneath(dir).any(|what| !matches!(what, Beneath::Open(_)))
     }
 
+    /// True if a storage step is under way that changes the listing of a directory.
+    pub fn has_steps_in(&self, dir: FileKey) -> bool {
+        self.beneath(dir).any(|what| match what {
+            Beneath::Open(_) => false,
+            Beneath::Intent(id) => self.intent(id).is_some_and(|it| it.place.listed_in() == dir),
+            Beneath::Duty(id) => self.duty(id).is_some_and(|it| it.duty.dirs().contains(&dir)),
+        })
+    }
+
     /// Gives out ids from `first` on.
     pub fn give_out_ids_from(&mut self, first: u64) {
         let before = first - 1;

@@ -358,7 +358,15 @@ impl LocalMachine {
                 || self.state.file(*file).is_some_and(|file| file.open_count() >= OPENS_MAX)
         }) || concerns.names.iter().any(|name| {
             self.replicated.reservation(name).is_some() || self.under_way.has_name(name)
-        }) || concerns.dirs.iter().any(|dir| is_cached(&self.replicated, *dir))
+        }) || concerns
+            .dirs
+            .iter()
+            .any(|dir| is_cached(&self.replicated, *dir) || self.under_way.has_file(*dir))
+    }
+
+    /// True while a change that was decided here goes on in a directory. Its end would not break a lease in the log.
+    pub fn is_changing(&self, dir: FileKey) -> bool {
+        self.state.has_steps_in(dir)
     }
 
     /// Files whose state here the log needs for the command.
@@ -392,9 +400,10 @@ impl LocalMachine {
         Some(files.iter().filter_map(|file| self.state.to_record(*file, time)).collect())
     }
 
-    /// True while a storage step changes the file.
+    /// True while a storage step changes the file, or the listing of the directory.
     fn is_busy(&self, file: FileKey) -> bool {
         self.state.file(file).is_some_and(|it| it.duty().is_some() || it.is_overwritten())
+            || self.is_changing(file)
     }
 
     /// Ends the recording of files. One that the log has refused is forgotten, too.

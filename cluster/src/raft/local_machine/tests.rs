@@ -363,3 +363,24 @@ fn a_file_on_its_way_to_the_log_stays_there_when_its_directory_is_delegated() {
     assert!(matches!(machine.decide(open, millis(0)).0, Decision::InLog { .. }));
     assert_eq!(machine.held_above(&under_way), Some(DIR), "to return if the outcome stays unknown");
 }
+
+#[test]
+fn a_directory_gets_into_the_log_only_between_the_changes_that_are_decided_alone() {
+    let mut machine = machine(false);
+    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
+    let create =
+        Command::BeginCreate { terms: terms.clone(), place, target: None, directory: false };
+    let Decision::Here(Outcome::Intent { intent, .. }) =
+        machine.decide(create.clone(), millis(0)).0
+    else {
+        panic!("not decided here")
+    };
+    let terms = OpenTerms { durability: Durability::Persistent { timeout_millis: 1 }, ..terms };
+    let list = Command::OpenFile { terms, file: INNER, place: in_inner(None), directory: true };
+    let inner = BTreeSet::from([INNER]);
+    assert!(matches!(machine.decide(list, millis(0)).0, Decision::InLog { .. }));
+    assert!(machine.is_changing(INNER) && machine.states_to_record(&inner).is_none());
+    machine.decide(Command::FailCreate { intent }, millis(0));
+    assert!(!machine.is_changing(INNER) && machine.states_to_record(&inner).is_some());
+    assert!(matches!(machine.decide(create, millis(0)).0, Decision::InLog { .. }));
+}
