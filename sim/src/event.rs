@@ -386,6 +386,10 @@ pub enum Event {
     OpensGone {
         opens: Vec<OpenId>,
     },
+    /// According to the log, these leases do not exist any more.
+    LeasesGone {
+        keys: Vec<LeaseName>,
+    },
     /// An open moved from one incarnation to another although the log does not say that the first gave it up.
     TakenFromTheLiving {
         open: OpenId,

@@ -2,8 +2,9 @@
 //! is allowed. Until a break is acknowledged, the response to a reconnect has the state before it, and the
 //! notification is sent again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use holdfast_cluster::command::LeaseName;
 use holdfast_proto::types::LeaseKey;
 
 use super::Checker;
@@ -13,6 +14,15 @@ use crate::event::{At, ClientEvent, Event};
 pub struct Epochs {
     /// The highest epoch of each lease, and whether a break notification had it.
     seen: BTreeMap<LeaseKey, (u16, bool)>,
+    /// Leases that a response has granted. Of others, the client has only received breaks.
+    granted: BTreeSet<LeaseKey>,
+}
+
+impl Epochs {
+    /// An open may expire before its client's repeated CREATE has reached the log. That CREATE then gets a new lease.
+    fn forget_ungranted(&mut self, gone: &[LeaseName]) {
+        self.seen.retain(|key, _| self.granted.contains(key) || !gone.contains(&(*key).into()));
+    }
 }
 
 impl Checker for Epochs {
@@ -21,12 +31,19 @@ impl Checker for Epochs {
     }
 
     fn observe(&mut self, _at: At, event: &Event) -> Result<(), String> {
+        if let Event::LeasesGone { keys } = event {
+            self.forget_ungranted(keys);
+        }
         let Event::Client { event, .. } = event else { return Ok(()) };
         let (key, epoch, broken) = match event {
-            ClientEvent::LeaseSeen { key, epoch, .. } => (key, *epoch, false),
+            ClientEvent::LeaseSeen { key, epoch, .. } => {
+                self.granted.insert(*key);
+                (key, *epoch, false)
+            }
             ClientEvent::BreakReceived { key, epoch, .. } => (key, *epoch, true),
             ClientEvent::LeaseGone { key } => {
                 self.seen.remove(key);
+                self.granted.remove(key);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -64,5 +81,9 @@ mod tests {
         let events = [(1, seen(2)), (2, broken(3)), (3, seen(2)), (4, broken(3)), (5, seen(3))];
         assert!(judge(&mut Epochs::default(), &events).is_ok());
         assert!(judge(&mut Epochs::default(), &[(1, broken(4)), (2, seen(2))]).is_err());
+        let gone = || Event::LeasesGone { keys: vec![Guid([1; 16]).into()] };
+        let again = |first| judge(&mut Epochs::default(), &[(1, first), (2, gone()), (3, seen(1))]);
+        assert!(again(broken(3)).is_ok());
+        assert!(again(seen(3)).is_err());
     }
 }

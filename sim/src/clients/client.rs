@@ -249,7 +249,7 @@ impl Client {
             leases.forget(key);
             if self.handles.values().any(|it| it.lease == Some(key)) {
                 // A CREATE that is under way gets a new lease under the old key.
-                leases.expect(key);
+                leases.expect_again(key);
             }
             drop(leases);
             self.tell(ClientEvent::LeaseGone { key });

@@ -383,7 +383,12 @@ impl Inner {
             Ok(Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification))) => {
                 let leases = self.leases.lock();
                 let is_late = leases.is_linux() || leases.keeps_back(notification.lease_key);
+                let is_unknown = leases.is_expected(notification.lease_key);
                 drop(leases);
+                if is_unknown {
+                    // Clients ignore breaks of leases that they do not know.
+                    self.bad("a lease breaks before the response that grants it".to_owned());
+                }
                 if is_late {
                     self.break_later(notification);
                 } else {

@@ -137,6 +137,17 @@ impl Leases {
         self.leases.entry(key).or_default().asked_for = Some(Instant::now());
     }
 
+    /// Prepares for a lease that the client has requested on an earlier connection. The server may have granted it then.
+    pub fn expect_again(&mut self, key: LeaseKey) {
+        self.leases.entry(key).or_default();
+    }
+
+    /// True if the response that grants the lease is still to come.
+    pub fn is_expected(&self, key: LeaseKey) -> bool {
+        let asked = self.leases.get(&key).and_then(|lease| lease.asked_for);
+        asked.is_some_and(|asked| asked.elapsed() < GRANTED_WITHIN)
+    }
+
     pub fn forget(&mut self, key: LeaseKey) {
         self.leases.remove(&key);
     }
@@ -169,11 +180,6 @@ impl Leases {
         let lease = self.leases.get_mut(&notification.lease_key)?;
         let epoch = notification.new_epoch;
         sometimes!("break_is_received_again", lease.epoch == Some(epoch));
-        if lease.asked_for.is_some_and(|asked| asked.elapsed() < GRANTED_WITHIN) {
-            // Clients ignore breaks of leases that they do not know.
-            let what = "a lease breaks before the response that grants it";
-            tell(ClientEvent::BadAnswer { what: what.to_owned() });
-        }
         tell(ClientEvent::BreakReceived {
             key: notification.lease_key,
             from: notification.current_lease_state,

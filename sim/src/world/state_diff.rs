@@ -25,6 +25,7 @@ impl StateDiff {
         let mut events = self.opens(after);
         events.extend(self.sessions(after));
         events.extend(self.breaks(entry, after));
+        events.extend(self.leases_gone(after));
         events.extend(self.step(entry));
         if matches!(entry.command, Command::Tick) {
             events.push(Event::TimePassed { log: Duration::from_nanos(after.time().0) });
@@ -62,6 +63,13 @@ impl StateDiff {
         let made = after.opens().map(|(_, open)| open.id).filter(is_new);
         events.extend(made.map(|open| Event::OpenMade { open }));
         events
+    }
+
+    fn leases_gone(&self, after: &State) -> Option<Event> {
+        let leases = self.before.files().flat_map(|(_, file)| file.leases());
+        let gone = leases.filter(|(id, _)| after.lease(*id).is_none());
+        let keys: Vec<_> = gone.map(|(id, _)| id.key).collect();
+        (!keys.is_empty()).then_some(Event::LeasesGone { keys })
     }
 
     /// The deletion or rename that the entry ends.
