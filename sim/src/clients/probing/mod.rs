@@ -33,6 +33,9 @@ const THINK_MILLIS: u64 = 800;
 const LONG_RUN_THINK: Duration = Duration::from_secs(10);
 /// Longest time by which one of two simultaneous requests is later, in microseconds.
 const LATER_MICROS: u64 = 4_000;
+/// How often a directory is renamed, and how much later its file is opened each time.
+const RENAME_ATTEMPTS: u32 = 6;
+const RENAME_STEP: Duration = Duration::from_millis(2);
 
 /// What was wrong, if anything.
 type Probed = Result<Option<String>, Interrupted>;
@@ -213,19 +216,31 @@ impl Probe {
         Ok(is_opened.then(|| format!("{name} is opened during a rename although it is not shared")))
     }
 
-    /// Renames the directory while the same node opens the file. A directory with an open file does not move.
+    /// Renames the directory back and forth while the same node opens the file, each time later. A directory with an open
+    /// file does not move.
     async fn directory_rename(self, later: Duration) -> Probed {
-        let Probe { first, dir, name, .. } = self;
-        let (held, to) = (first.open(movable(&dir)).await?, format!("{dir}-moved"));
-        let opened = async {
-            sleep(later).await;
-            first.open(existing(&name)).await
-        };
-        let (renamed, opened) =
-            tokio::join!(first.set_name(held, FileInformationClass::RENAME, &to), opened);
-        renamed?;
-        first.close(opened?).await?;
-        Ok(Some(format!("{dir} is renamed although {name} is open")))
+        let Probe { first, mut dir, .. } = self;
+        let (held, mut to) = (first.open(movable(&dir)).await?, format!("{dir}-moved"));
+        for attempt in 0..RENAME_ATTEMPTS {
+            let name = format!("{dir}\\file");
+            let opened = async {
+                sleep(later + RENAME_STEP * attempt).await;
+                first.open(existing(&name)).await
+            };
+            let (renamed, opened) =
+                tokio::join!(first.ask_for_name(held, FileInformationClass::RENAME, &to), opened);
+            let is_renamed = renamed?.is_success();
+            if let Ok(file) = opened {
+                first.close(file).await?;
+                if is_renamed {
+                    return Ok(Some(format!("{dir} is renamed although {name} is open")));
+                }
+            }
+            if is_renamed {
+                std::mem::swap(&mut dir, &mut to);
+            }
+        }
+        first.close(held).await.map(|()| None)
     }
 
     /// Deletes the file and renames its directory at once. The deletion is no reason to refuse that.
