@@ -12,7 +12,7 @@ use holdfast_cluster::state::LeaseId;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
-    ImpersonationLevel, LeaseContext, LeaseFlags, LeaseV2,
+    ImpersonationLevel, LeaseContext, LeaseFlags, LeaseV2, QueryMaximalAccess,
 };
 use holdfast_proto::msg::{
     CloseRequest, CreateRequest, EchoRequest, FileId, Response, WriteRequest,
@@ -39,6 +39,8 @@ use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, W
 struct Scarce {
     world: Immediate,
     exhausted: AtomicBool,
+    /// Descriptors run out only for opens, not for what the node does by itself.
+    spares_node: AtomicBool,
     failing: Mutex<Option<VfsError>>,
     /// While a signal is set, operations of opens that are submitted end only after it is raised.
     held: Mutex<Option<Arc<Signal>>>,
@@ -61,6 +63,10 @@ impl World for Scarce {
     fn fault(&self, operation: &Submitted) -> Option<VfsError> {
         let opens = matches!(operation.operation, Operation::Open { .. });
         if opens {
+            let is_spared = operation.by.open.is_none() && self.spares_node.load(Ordering::Relaxed);
+            if is_spared {
+                return None;
+            }
             return self.exhausted.load(Ordering::Relaxed).then_some(VfsError::TooManyOpenFiles);
         }
         let of_an_open = operation.by.open.is_some();
@@ -143,6 +149,25 @@ async fn a_failed_open_deletes_no_file_and_leaves_no_open() {
     assert_eq!(cluster.state().duties().count(), 0);
     storage.exhausted.store(false, Ordering::Relaxed);
     assert_eq!(status(&mut client, open("f", OPEN)).await, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_create_that_has_changed_the_storage_succeeds_without_a_descriptor() {
+    let (node, _cluster, storage) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    storage.spares_node.store(true, Ordering::Relaxed);
+    storage.exhausted.store(true, Ordering::Relaxed);
+    let max_access = Some(QueryMaximalAccess::default());
+    for disposition in [CreateDisposition::CREATE, CreateDisposition::OVERWRITE] {
+        let request = CreateRequest {
+            // With this access, the descriptor with which the file was made is not kept.
+            desired_access: AccessMask::FILE_GENERIC_READ,
+            contexts: CreateContexts { max_access, ..CreateContexts::default() },
+            ..open("f", disposition)
+        };
+        assert_eq!(status(&mut client, request).await, NtStatus::SUCCESS, "{disposition:?}");
+    }
+    assert_eq!(status(&mut client, open("f", OPEN)).await, NtStatus::INSUFFICIENT_RESOURCES);
 }
 
 fn persistent(name: &str) -> CreateRequest {

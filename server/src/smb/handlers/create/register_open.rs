@@ -9,7 +9,7 @@ use holdfast_cluster::signal::Signal;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
 use holdfast_proto::NtStatus;
-use holdfast_proto::types::{CreateOptions, LeaseState};
+use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tracing::{debug, warn};
@@ -21,14 +21,14 @@ use crate::node::active_work::WorkItem;
 use crate::node::caching::barrier;
 use crate::node::duties;
 use crate::node::opens::descriptors;
-use crate::node::opens::descriptors::Descriptor;
+use crate::node::opens::descriptors::{Descriptor, Unreached};
 use crate::node::opens::gate::{GateError, Io};
 use crate::node::peers::open_owner;
 use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::{ChannelGauges, LocalOpen, OpenState, SearchState, SessionOpen};
 use crate::ports::PeerRequest;
-use crate::vfs::VfsFile;
+use crate::vfs::{VfsError, VfsFile};
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may ask for it again.
@@ -149,7 +149,8 @@ async fn serve(
 
 /// Reads the file's metadata for the response; the file may have been moved since the grant. A new
 /// open has to show at once whether its file can be opened. An open that is given back was opened
-/// before, and may be one of very many: its descriptor is opened when it is needed.
+/// before, and may be one of very many: its descriptor is opened when it is needed. So is that of a file that was created
+/// or overwritten while descriptors ran out: the client must not hear of a failure after the storage was changed.
 async fn find_file(
     ctx: &RequestContext,
     grant: &OpenGrant,
@@ -158,7 +159,11 @@ async fn find_file(
 ) -> Result<Told, Unserved> {
     let find = async {
         if !grant.attached {
-            drop(descriptors::enter(&ctx.node, local, &Io::Other).await?);
+            match descriptors::enter(&ctx.node, local, &Io::Other).await {
+                Err(Unreached::Storage(VfsError::TooManyOpenFiles))
+                    if grant.action != CreateAction::Opened => {}
+                entered => drop(entered?),
+            }
         }
         respond::read(ctx, local, answers).await
     };

@@ -19,7 +19,7 @@ use crate::node::opens::gate::Io;
 use crate::node::request::{Given, Reply, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::query_info::serial_number;
-use crate::vfs::{FileKind, FileStat};
+use crate::vfs::{FileKind, FileStat, VfsError};
 
 /// Data about the file for the response.
 pub(super) struct Told {
@@ -50,7 +50,14 @@ pub(super) async fn read(
         stat = Box::pin(links::as_told(&ctx.tree, ctx.node.issuer(), local, stat)).await;
     }
     let max_access = match answers.max_access {
-        Some(asked) => Some(Box::pin(maximal_access(ctx, local, asked, &stat)).await?),
+        Some(asked) => Some(match Box::pin(maximal_access(ctx, local, asked, &stat)).await {
+            // 2.2.14.2.5: the query can fail by itself. The CREATE may have changed the storage already.
+            Err(Unreached::Storage(VfsError::TooManyOpenFiles)) => MaximalAccessResponse {
+                query_status: NtStatus::INSUFFICIENT_RESOURCES,
+                maximal_access: AccessMask::NONE,
+            },
+            result => result?,
+        }),
         None => None,
     };
     Ok(Told { stat, serial_number: serial_number(ctx, stat.key.volume), max_access })
