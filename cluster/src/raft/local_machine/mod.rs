@@ -25,6 +25,7 @@ use holdfast_proto::types::{FileKey, OpenId};
 use crate::command::{Command, EndHow, NodeLife, Place, RecordedFile, SubmitId};
 use crate::effect::Effect;
 use crate::log_time::LogTime;
+use crate::observe::{self, Observed};
 use crate::outcome::{Duty, Outcome, Refusal};
 use crate::planted::{self, PlantedBug};
 use crate::sometimes;
@@ -313,8 +314,13 @@ impl LocalMachine {
         let elapsed = now.saturating_sub(self.decided_at);
         self.decided_at = self.decided_at.max(now);
         let elapsed_nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
-        let applied =
-            self.state.apply_alone(self.applied, &Entry { elapsed_nanos, submit, command });
+        let entry = Entry { elapsed_nanos, submit, command };
+        let applied = self.state.apply_alone(self.applied, &entry);
+        observe::tell(Observed::DecidedAlone {
+            life: self.life,
+            entry: &entry,
+            state: &self.state,
+        });
         self.unrecorded.note(&applied, now);
         applied
     }
