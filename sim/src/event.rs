@@ -292,6 +292,12 @@ pub enum ClientEvent {
         to: LeaseState,
         epoch: u16,
     },
+    /// The client acknowledges a break. It may keep less than the break allows.
+    Acknowledging {
+        key: LeaseKey,
+        to: LeaseState,
+        epoch: u16,
+    },
     /// The server accepted the acknowledgement of a lease break.
     BreakEnded {
         key: LeaseKey,

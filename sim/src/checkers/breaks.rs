@@ -44,7 +44,7 @@ impl Checker for Breaks {
         if let Event::Client { event: ClientEvent::LeaseSeen { key, epoch, .. }, .. } = event {
             // The key of a lease that has ended may be used again. The epochs then begin anew.
             let name = LeaseName::Key(*key);
-            if self.timed_out.get(&name).is_some_and(|ended| ended > epoch) {
+            if self.timed_out.get(&name).max(self.answered.get(&name)) > Some(epoch) {
                 self.timed_out.remove(&name);
                 self.answered.remove(&name);
             }
@@ -113,5 +113,9 @@ mod tests {
         let again = |epoch| judged(&[(1, timed_out.clone()), (2, seen(epoch)), (3, answered(2))]);
         assert!(again(1).is_ok(), "a new lease has the key");
         assert!(again(2).is_err());
+        let reversed =
+            |epoch| judged(&[(1, answered(2)), (2, seen(epoch)), (3, timed_out.clone())]);
+        assert!(reversed(1).is_ok());
+        assert!(reversed(2).is_err());
     }
 }

@@ -37,6 +37,8 @@ struct Change {
 #[derive(Default)]
 pub struct Caches {
     leases: BTreeMap<LeaseKey, Held>,
+    /// The epoch of each lease's last break that timed out. A response from before it may still be on its way.
+    expired: BTreeMap<LeaseKey, u16>,
     /// File or directory of each handle with a lease.
     handles: BTreeMap<HandleId, (String, LeaseKey)>,
     opens: BTreeMap<OpenId, HandleId>,
@@ -51,7 +53,8 @@ impl Caches {
         let new = Held { client, since: None, ended: None, missed: None };
         let held = self.leases.entry(key).or_insert(new);
         // Until a break is acknowledged, a response has the state before it.
-        let is_old = held.ended.is_some_and(|ended| epoch < ended);
+        let is_old = held.ended.is_some_and(|ended| epoch < ended)
+            || self.expired.get(&key).is_some_and(|expired| epoch <= *expired);
         held.since = (state.contains(LeaseState::READ) && !is_old).then_some(at);
         held.missed = None;
     }
@@ -69,7 +72,8 @@ impl Caches {
 
     /// Called when a break has ended without the client's acknowledgement. The lease has lost everything, and the client
     /// learns that from the answer to its late acknowledgement.
-    fn expired(&mut self, key: LeaseKey) {
+    fn expired(&mut self, key: LeaseKey, epoch: u16) {
+        self.expired.insert(key, epoch);
         if let Some(held) = self.leases.get_mut(&key) {
             (held.since, held.missed) = (None, None);
         }
@@ -169,9 +173,12 @@ impl Checker for Caches {
                 return Ok(());
             }
             Event::BreakEnded {
-                key: LeaseName::Key(key), how: BreakEnd::InTime { .. }, ..
+                key: LeaseName::Key(key),
+                epoch,
+                how: BreakEnd::InTime { .. },
+                ..
             } => {
-                self.expired(*key);
+                self.expired(*key, *epoch);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -181,11 +188,13 @@ impl Checker for Caches {
                 self.seen(at, *client, *key, (*state, *epoch));
             }
             ClientEvent::BreakReceived { key, to, epoch, .. }
-            | ClientEvent::BreakPutOff { key, to, epoch } => {
+            | ClientEvent::BreakPutOff { key, to, epoch }
+            | ClientEvent::Acknowledging { key, to, epoch } => {
                 self.notified(*client, *key, (*to, *epoch));
             }
             ClientEvent::LeaseGone { key } => {
                 self.leases.remove(key);
+                self.expired.remove(key);
             }
             ClientEvent::Opened { handle, open, file, lease, .. } => {
                 self.opens.insert(*open, *handle);
@@ -254,7 +263,13 @@ mod tests {
         assert!(verdict(&[(7, broken(2))], 8).is_ok());
         let how = BreakEnd::InTime { told: Some(ms(900)), enough: ms(500), away: false };
         let late = Event::BreakEnded { key: KEY.into(), epoch: 2, persistent: true, how };
-        assert!(verdict(&[(7, late)], 8).is_ok(), "the client did not acknowledge a break in time");
+        assert!(verdict(&[(7, late.clone())], 8).is_ok(), "a break was not acknowledged in time");
+        let granted_after_timeout = |epoch| {
+            let granted = [(1, late.clone()), (2, seen(epoch)), (2, opened("f"))];
+            judged(&[&granted[..], &write(5, 6), &[(9, confirmed(8))]].concat())
+        };
+        assert!(granted_after_timeout(1).is_ok(), "the response was sent before the break");
+        assert!(granted_after_timeout(4).is_err());
         // The response to a reconnect has the state before the break.
         let late = [&lease[..], &[(3, broken(2)), (4, seen(1))], &write(5, 6)].concat();
         assert!(judged(&[&late[..], &[(9, confirmed(8))]].concat()).is_ok());

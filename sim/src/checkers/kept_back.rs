@@ -1,5 +1,5 @@
 //! A client with a WRITE lease may write to its own cache alone and must write the data back later. Until then,
-//! no other client reads or writes those bytes: the server must break the lease first. This ends with the lease
+//! no other client reads, writes or locks those bytes: the server must break the lease first. This ends with the lease
 //! or the open.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +58,11 @@ impl KeptBack {
             ClientEvent::ReadReturned { handle, block, invoked, .. } => {
                 return self.touched(*handle, block, *invoked);
             }
+            ClientEvent::KeptOut { handle, block, .. }
+                if self.kept.get(block).is_some_and(|kept| kept.handle == *handle) =>
+            {
+                return Err(format!("a lock keeps {handle:?} from writing {block:?} back"));
+            }
             ClientEvent::WriteInvoked { op, handle, block, .. } => {
                 self.writes.insert(*op, (*handle, block.clone(), at));
             }
@@ -105,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_before_cached_data_is_written_back_is_detected() {
+    fn a_read_or_lock_before_cached_data_is_written_back_is_detected() {
         let key = Guid([1; 16]);
         let block = match write_invoked(1, 2, 11) {
             Event::Client { event: ClientEvent::WriteInvoked { block, .. }, .. } => block,
@@ -126,6 +131,10 @@ mod tests {
         assert!(judged(&[kept.clone(), written, (6, read(5))]).is_ok());
         let how = BreakEnd::InTime { told: Some(ms(900)), enough: ms(500), away: false };
         let ended = Event::BreakEnded { key: key.into(), epoch: 2, persistent: true, how };
-        assert!(judged(&[kept, (4, ended), (6, read(5))]).is_ok());
+        assert!(judged(&[kept.clone(), (4, ended.clone()), (6, read(5))]).is_ok());
+        let refused = ClientEvent::KeptOut { handle: HandleId(2), block, sent: ms(5) };
+        let refused = (6, client(1, refused));
+        assert!(judged(&[kept.clone(), refused.clone()]).is_err());
+        assert!(judged(&[kept, (4, ended), refused]).is_ok());
     }
 }

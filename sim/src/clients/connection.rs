@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::leases::Leases;
 use super::segments::Segments;
-use crate::event::{ClientEvent, ClientId};
+use crate::event::{At, ClientEvent, ClientId};
 use crate::shared_recorder::SharedRecorder;
 use holdfast_proto::msg::{Envelope, signed_request};
 
@@ -153,6 +153,10 @@ impl Connection {
     /// Records an event of the client that has this connection.
     pub fn tell(&self, event: ClientEvent) {
         self.0.recorder.client(self.0.client, event);
+    }
+
+    pub fn now(&self) -> At {
+        self.0.recorder.now()
     }
 
     pub fn leases(&self) -> &Mutex<Leases> {
@@ -361,9 +365,12 @@ impl Inner {
             self.bad(format!("{header:?} is not signed, or wrongly"));
             return self.close();
         }
-        let is_accepted = header.status.is_success() && !interim;
-        if let Some((key, epoch)) = acknowledged.filter(|_| is_accepted) {
-            self.recorder.client(self.client, ClientEvent::BreakEnded { key, epoch });
+        match acknowledged.filter(|_| !interim) {
+            Some((key, epoch)) if header.status.is_success() => {
+                self.recorder.client(self.client, ClientEvent::BreakEnded { key, epoch });
+            }
+            Some((key, _)) => self.leases.lock().acknowledgement_refused(key),
+            None => {}
         }
         // The lease is recorded before later messages are processed: a lease break may follow at once.
         if let Ok(Response::Create(create)) = Response::decode(&header, &message)
@@ -437,9 +444,11 @@ impl Inner {
         if !notification.flags.contains(LeaseBreakFlags::ACK_REQUIRED) {
             return;
         }
+        let (key, epoch) = (notification.lease_key, notification.new_epoch);
+        self.recorder.client(self.client, ClientEvent::Acknowledging { key, to: state, epoch });
         let acknowledgement = OplockBreakAcknowledgment::Lease(LeaseBreak {
             flags: 0,
-            lease_key: notification.lease_key,
+            lease_key: key,
             lease_state: state,
         });
         let mut connection = self.state.lock();
@@ -448,7 +457,7 @@ impl Inner {
         connection.credits = connection.credits.saturating_sub(1);
         connection.next_id += 1;
         let (answers, _) = mpsc::unbounded_channel();
-        let acknowledges = Some((notification.lease_key, notification.new_epoch));
+        let acknowledges = Some((key, epoch));
         connection
             .waiting
             .insert(id, Waiting { command: Opcode::OPLOCK_BREAK, acknowledges, answers });

@@ -198,6 +198,14 @@ impl Leases {
         Some(lease.state)
     }
 
+    /// Gives the lease up: its break may have timed out ([MS-SMB2] 3.2.5.19.4).
+    pub fn acknowledgement_refused(&mut self, key: LeaseKey) {
+        if let Some(lease) = self.leases.get_mut(&key) {
+            lease.state = LeaseState::NONE;
+            lease.turn();
+        }
+    }
+
     /// Empties the cache. After a lost connection, cached data may be stale.
     pub fn purge(&mut self) {
         for lease in self.leases.values_mut() {

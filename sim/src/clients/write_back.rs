@@ -114,11 +114,16 @@ impl Connection {
             data: block_of(stamp),
             ..WriteRequest::default()
         };
+        let sent = self.now();
         let answer = self.ask_beside(request, std::mem::replace(&mut kept.sent, true)).await;
         let end = match answer {
             Ok((NtStatus::SUCCESS, _)) => {
                 sometimes!("client_writes_back_before_it_gives_a_lease_up");
                 WriteEnd::Acknowledged
+            }
+            Ok((NtStatus::FILE_LOCK_CONFLICT, _)) => {
+                self.tell(ClientEvent::KeptOut { handle, block: kept.block, sent });
+                WriteEnd::Settled
             }
             Ok((status, _)) if is_gone(status) => WriteEnd::Settled,
             Ok((status, _)) if !status.is_not_now() && !status.is_session_gone() => {
