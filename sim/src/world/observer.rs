@@ -30,7 +30,7 @@ struct Seen {
     index: u64,
     lives: Vec<Standing>,
     diff: StateDiff,
-    /// The same for what each incarnation decides alone.
+    /// Compares the states that each incarnation decides alone.
     diffs_alone: BTreeMap<NodeLife, StateDiff>,
     /// Submits that were refused.
     refused: BTreeSet<SubmitId>,
