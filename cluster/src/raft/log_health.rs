@@ -21,9 +21,9 @@ use futures::future::join;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
-use super::Raft;
 use super::node_lease::lessor::Lessor;
 use super::stalls::Stalls;
+use super::{Raft, leadership_transfer};
 use crate::command::{Command, NodeLife};
 use crate::durations::Durations;
 use crate::raft::membership::folder_identity::FolderIdentities;
@@ -262,8 +262,7 @@ impl LogWatch {
         let Some(heir) = self.heir() else { return false };
         sometimes!("unfit_leader_gives_up");
         tracing::warn!(%why, heir = heir.node.0, "handing leadership over to another node");
-        let trigger = self.raft().trigger();
-        let told = timeout(TELL_LIMIT, trigger.transfer_leader(heir.node.0)).await;
+        let told = timeout(TELL_LIMIT, leadership_transfer::begin(self.raft(), heir.node.0)).await;
         !matches!(told, Ok(Err(_)))
     }
 

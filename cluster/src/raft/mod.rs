@@ -10,10 +10,12 @@
 //! - `node_lease` decides which nodes may use the storage.
 //! - `membership` changes the members, and refuses nodes whose data directory was lost or restored.
 //! - `log_health` keeps a node from leading if its log is in trouble or its process stalls (`stalls`).
+//! - `leadership_transfer` hands leadership over, and ends a transfer that no node completes.
 //! - `startup` starts a `node` from its data directory.
 
 pub mod config;
 mod deciding;
+mod leadership_transfer;
 mod local_machine;
 mod log_health;
 mod membership;

@@ -10,7 +10,6 @@ use holdfast_proto::types::{FileKey, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Raft;
 use super::log_health::LogHealth;
 use super::network::acceptor::Services;
 use super::network::{Body, Links, change_to, pb, question_to, reply_from, step_from, step_to};
@@ -19,6 +18,7 @@ use super::node_lease::fencing::Fencing;
 use super::node_lease::lessor::{Condition, Lessor};
 use super::replica::Replica;
 use super::shutdown::Shutdown;
+use super::{Raft, leadership_transfer};
 use crate::change::ChangeFeed;
 use crate::command::{Command, DutyId, NodeLife, SubmitId};
 use crate::durations::Durations;
@@ -329,7 +329,7 @@ impl Cluster for Node {
             if self.raft.as_leader().is_err() {
                 return;
             }
-            if let Err(fatal) = self.raft.trigger().transfer_leader(heir.node.0).await {
+            if let Err(fatal) = leadership_transfer::begin(&self.raft, heir.node.0).await {
                 tracing::warn!(%fatal, "cannot hand leadership over: Raft has stopped");
                 return;
             }

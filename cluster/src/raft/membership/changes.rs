@@ -20,6 +20,7 @@ use crate::command::Command;
 use crate::members::{ChangeStep, MemberChange};
 use crate::outcome::{Outcome, Refusal};
 use crate::peer::{PeerReply, PeerRequest};
+use crate::raft::leadership_transfer;
 use crate::raft::network::{Body, Links, question_to, reply_from};
 use crate::raft::storage::type_config::{PeerNode, TypeConfig};
 use crate::raft::submit::submitter::Submitter;
@@ -139,9 +140,9 @@ impl MemberChanges {
                 me.0
             ));
         };
-        let trigger = self.submitter.raft.trigger();
         // The next request shows whether the other node leads.
-        let _ = timeout(CHANGE_LIMIT, trigger.transfer_leader(heir.0)).await;
+        let _ =
+            timeout(CHANGE_LIMIT, leadership_transfer::begin(&self.submitter.raft, heir.0)).await;
         under_way(&format!("node {} leads and hands over to node {}", me.0, heir.0))
     }
 

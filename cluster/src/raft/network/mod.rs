@@ -33,6 +33,8 @@ pub use links::Links;
 pub use member_messages::{change_to, step_from, step_to};
 pub use peer_messages::{asked_within, question_to, reply_from};
 pub use raft_client::Network;
+#[cfg(test)]
+pub use raft_client::NoLinks;
 pub use raft_messages::{snapshot_meta_from, snapshot_meta_to};
 #[cfg(not(madsim))]
 pub use transport::{CredentialsError, ParcelId, Parcels, PeerCredentials, fetch_parcel};

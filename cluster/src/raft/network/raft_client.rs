@@ -83,6 +83,19 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
+/// A network in which no peer can be reached.
+#[cfg(test)]
+pub struct NoLinks;
+
+#[cfg(test)]
+impl RaftNetworkFactory<TypeConfig> for NoLinks {
+    type Network = PeerClient;
+
+    async fn new_client(&mut self, target: u64, _node: &PeerNode) -> PeerClient {
+        PeerClient { me: 0, target, link: None, heartbeat: false }
+    }
+}
+
 /// Raft's calls to one peer.
 pub struct PeerClient {
     me: u64,

@@ -1,0 +1,105 @@
+//! The transfer of leadership to another node.
+//!
+//! During a transfer, openraft's leader refuses writes and reads until it learns of a higher term. If no other node
+//! can win an election, that would last for ever. The leader therefore steps down when the transfer takes too long,
+//! and stands for election like any follower.
+
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::raft::VoteRequest;
+use tokio::time::sleep;
+
+use super::Raft;
+use super::storage::type_config::{LogId, NodeId, TypeConfig, Vote};
+use crate::sometimes;
+
+/// Number of election time-outs that other nodes have to take over.
+const ELECTIONS: u64 = 4;
+
+/// Begins to transfer leadership to `heir`. Does nothing if this node does not lead.
+///
+/// # Errors
+/// Raft has stopped.
+pub async fn begin(raft: &Raft, heir: NodeId) -> Result<(), Fatal<TypeConfig>> {
+    let Ok(term) = raft.as_leader().map(|leader| leader.term()) else { return Ok(()) };
+    // The task comes first, because the caller may stop waiting after Raft has taken the request.
+    tokio::spawn(step_down_if_overdue(raft.clone(), term, heir));
+    raft.trigger().transfer_leader(heir).await
+}
+
+async fn step_down_if_overdue(raft: Raft, term: u64, heir: NodeId) {
+    sleep(Duration::from_millis(raft.config().election_timeout_max * ELECTIONS)).await;
+    if !raft.as_leader().is_ok_and(|leader| leader.term() == term) {
+        return;
+    }
+    sometimes!("transfer_of_leadership_is_overdue");
+    tracing::warn!(heir, "no other node has taken over leadership: standing for election again");
+    // openraft has no call to step down, so this node votes for the heir in the next term. The vote is not sent.
+    // If the heir asks for it, its log is compared as usual.
+    let last_index = raft.metrics().borrow_watched().last_log_index;
+    let request = VoteRequest {
+        vote: Vote::new(term + 1, heir),
+        last_log_id: last_index.map(|index| LogId::new_term_index(term, index)),
+        leadership_transfer: true,
+    };
+    if let Err(error) = raft.vote(request).await {
+        tracing::debug!(%error, "cannot step down: Raft has stopped");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use holdfast_proto::types::{self, Guid};
+    use openraft::ReadPolicy;
+
+    use super::*;
+    use crate::disk::sim::{SimDisk, SimLatency};
+    use crate::kv::DiskStore;
+    use crate::raft::log_health::LogHealth;
+    use crate::raft::network::NoLinks;
+    use crate::raft::replica::Replica;
+    use crate::raft::storage::log_store::LogStore;
+    use crate::raft::storage::snapshot_store::SnapshotStore;
+    use crate::raft::storage::state_machine::StateMachine;
+    use crate::raft::storage::type_config::PeerNode;
+    use crate::version;
+    use crate::wal::{Wal, WalConfig, WalIdentity};
+
+    const PATIENCE: Option<Duration> = Some(Duration::from_secs(30));
+
+    /// Node 1, which is the only voter and leads.
+    async fn only_voter() -> Raft {
+        let disk = SimDisk::new(1, SimLatency::NONE);
+        let identity = WalIdentity { cluster: [1; 16], node: 1 };
+        Wal::create(disk.boot(), identity).await.unwrap();
+        let sizes = WalConfig { reserve_bytes: 0, ..WalConfig::default() };
+        let log = LogStore::open(disk.boot(), identity, sizes).await.unwrap();
+        let kv = DiskStore::open(SimDisk::new(2, SimLatency::NONE).boot()).await.unwrap();
+        let snapshots = Arc::new(SnapshotStore::new(Arc::new(kv)));
+        let (replica, _effects) = Replica::new(types::NodeId(1));
+        let health = LogHealth::new(log.wal().clone());
+        let machine =
+            StateMachine::open(version::NEWEST, Guid([1; 16]), replica, snapshots, health);
+        let raft = Raft::new(1, Arc::default(), NoLinks, log, machine.await.unwrap());
+        let raft = raft.await.unwrap();
+        raft.initialize(BTreeMap::from([(1, PeerNode::default())])).await.unwrap();
+        raft.wait(PATIENCE).applied_index_at_least(Some(1), "the first term").await.unwrap();
+        raft
+    }
+
+    #[tokio::test]
+    async fn a_leader_serves_again_if_no_node_takes_over() {
+        let raft = only_voter().await;
+
+        begin(&raft, 2).await.unwrap();
+        assert!(raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err());
+
+        raft.wait(PATIENCE).applied_index_at_least(Some(2), "a new term").await.unwrap();
+        raft.ensure_linearizable(ReadPolicy::ReadIndex).await.unwrap();
+    }
+}
