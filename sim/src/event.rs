@@ -51,10 +51,16 @@ pub enum StorageOp {
         offset: u64,
         length: u64,
     },
+    /// `stable`: the data is on the disk when the write is answered.
     Write {
         file: FileKey,
         offset: u64,
         length: u64,
+        stable: bool,
+    },
+    /// What was written to a file is made stable.
+    Sync {
+        file: FileKey,
     },
     /// A size change.
     Resize {

@@ -183,11 +183,25 @@ pub enum PlantedBug {
     OpenedAloneBeneathRename,
     /// A CLOSE is answered before the end of its deletion is in the log, although clients cache the directory.
     DeletionEndsLaterEverywhere,
+    /// A byte-range lock breaks no leases, so that other clients go on reading the range from their caches.
+    LockBreaksNoLease,
+    /// Only writes are checked against the byte-range locks of other opens.
+    ReadsIgnoreLocks,
+    /// An open moves to another node although what was written through it is not stable.
+    ReleasedUnsynced,
+    /// A write does not wait for a lease break that a suspected node has to send, although that node may come back.
+    BreakSkipsSuspected,
+    /// A reader uses a read index that was requested before it came.
+    ReadIndexReused,
+    /// A file moves from its node into the log while a storage step changes it.
+    RecordedDuringStep,
+    /// A write waits for the leases that it has broken itself, and not for those that were granted and broken since.
+    LaterBreaksOverlooked,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 86] = [
+    pub const ALL: [PlantedBug; 93] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -274,6 +288,13 @@ impl PlantedBug {
         PlantedBug::ReturnedDuringStep,
         PlantedBug::OpenedAloneBeneathRename,
         PlantedBug::DeletionEndsLaterEverywhere,
+        PlantedBug::LockBreaksNoLease,
+        PlantedBug::ReadsIgnoreLocks,
+        PlantedBug::ReleasedUnsynced,
+        PlantedBug::BreakSkipsSuspected,
+        PlantedBug::ReadIndexReused,
+        PlantedBug::RecordedDuringStep,
+        PlantedBug::LaterBreaksOverlooked,
     ];
 
     /// The name used on the simulator's command line.
@@ -366,6 +387,13 @@ impl PlantedBug {
             PlantedBug::ReturnedDuringStep => "returned-during-step",
             PlantedBug::OpenedAloneBeneathRename => "opened-alone-beneath-rename",
             PlantedBug::DeletionEndsLaterEverywhere => "deletion-ends-later-everywhere",
+            PlantedBug::LockBreaksNoLease => "lock-breaks-no-lease",
+            PlantedBug::ReadsIgnoreLocks => "reads-ignore-locks",
+            PlantedBug::ReleasedUnsynced => "released-unsynced",
+            PlantedBug::BreakSkipsSuspected => "break-skips-suspected",
+            PlantedBug::ReadIndexReused => "read-index-reused",
+            PlantedBug::RecordedDuringStep => "recorded-during-step",
+            PlantedBug::LaterBreaksOverlooked => "later-breaks-overlooked",
         }
     }
 

@@ -1,5 +1,5 @@
-//! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range, and
-//! no write through another open is applied to it.
+//! Exclusive byte-range locks hold in the whole cluster: while one is held, no other open gets the range,
+//! no write through another open is applied to it, and no other client reads it, not even from its cache.
 //!
 //! A lock is certainly held from its response until the last request of its handle that was answered. Whether
 //! it holds longer, only the next response shows. Apparent violations are therefore remembered and judged then.
@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::OpenId;
 
 use super::Checker;
-use crate::event::{At, Block, ClientEvent, Event, HandleId, StorageOp};
+use crate::event::{At, Block, ClientEvent, ClientId, Event, HandleId, StorageOp};
 
 /// Size of a block in bytes. Locks cover whole blocks.
 pub const BLOCK_SIZE: u64 = 512;
 
 struct Held {
+    client: ClientId,
     handle: HandleId,
     since: At,
     /// Contradictions, which are violations if the lock was held at their time.
@@ -28,7 +29,7 @@ pub struct Locks {
 }
 
 impl Locks {
-    fn locked(&mut self, at: At, block: &Block, handle: HandleId, invoked: At) {
+    fn locked(&mut self, at: At, client: ClientId, block: &Block, handle: HandleId, invoked: At) {
         let held = self.held.entry(block.clone()).or_default();
         for other in held.iter_mut().filter(|other| other.handle != handle) {
             // The lock was granted at some moment between request and response. Only a lock that was held all
@@ -38,7 +39,7 @@ impl Locks {
             }
         }
         held.retain(|lock| lock.handle != handle);
-        held.push(Held { handle, since: at, suspects: Vec::new() });
+        held.push(Held { client, handle, since: at, suspects: Vec::new() });
     }
 
     fn written(&mut self, at: At, open: OpenId, offset: u64, length: u64) {
@@ -52,6 +53,14 @@ impl Locks {
             for lock in held.iter_mut().filter(|lock| lock.handle != *handle) {
                 lock.suspects.push((at, format!("a write of {handle:?} was applied")));
             }
+        }
+    }
+
+    /// The opens of one client may share a cache, so that only other clients are judged.
+    fn read(&mut self, at: At, reader: ClientId, block: &Block, invoked: At) {
+        let held = self.held.get_mut(block).into_iter().flatten();
+        for lock in held.filter(|lock| lock.client != reader && lock.since < invoked) {
+            lock.suspects.push((at, format!("{reader:?} has read it")));
         }
     }
 
@@ -90,12 +99,15 @@ impl Checker for Locks {
                     self.written(at, open, *offset, *length);
                 }
             }
-            Event::Client { event, .. } => match event {
+            Event::Client { client, event } => match event {
                 ClientEvent::Opened { handle, open, file, .. } => {
                     self.opens.insert(*open, (*handle, file.clone()));
                 }
                 ClientEvent::Locked { handle, block, invoked } => {
-                    self.locked(at, block, *handle, *invoked);
+                    self.locked(at, *client, block, *handle, *invoked);
+                }
+                ClientEvent::ReadReturned { block, invoked, .. } => {
+                    self.read(at, *client, block, *invoked);
                 }
                 ClientEvent::UnlockInvoked { handle, block } => {
                     let held = self.held.entry(block.clone()).or_default();
@@ -133,6 +145,18 @@ mod tests {
         assert!(judge(&mut Locks::default(), &events).is_err());
         let events = [(2, locked(1, 1, 1)), (6, locked(2, 2, 1)), (9, confirmed(1, 5))];
         assert!(judge(&mut Locks::default(), &events).is_ok(), "which came first is unknown");
+    }
+
+    #[test]
+    fn a_read_of_what_another_client_has_locked_is_detected() {
+        let verdict = |holder, invoked| {
+            let events =
+                [(2, locked(holder, 1, 1)), (5, read(2, 0, invoked)), (9, confirmed(1, 8))];
+            judge(&mut Locks::default(), &events)
+        };
+        assert!(verdict(1, 3).is_err());
+        assert!(verdict(1, 1).is_ok(), "the read may have come before the lock");
+        assert!(verdict(2, 3).is_ok(), "the reader has the lock");
     }
 
     #[test]

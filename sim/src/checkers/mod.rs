@@ -32,6 +32,7 @@ mod reply_discipline;
 mod right_owner;
 mod single_issuer;
 mod sole_holders;
+mod stable_moves;
 mod stalls;
 mod submits;
 mod takeover;
@@ -117,6 +118,7 @@ impl Checkers {
             Box::new(submits::Submits),
             Box::new(recorded_steps::RecordedSteps::default()),
             Box::new(recorded_first::RecordedFirst::default()),
+            Box::new(stable_moves::StableMoves::default()),
         ])
     }
 

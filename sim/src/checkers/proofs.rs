@@ -21,6 +21,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
             Bug::DelegationOutlivesFence,
             Bug::LeaseEndsWithAnyClose,
             Bug::WaitForNameForgotten,
+            Bug::RecordedDuringStep,
         ],
     ),
     (
@@ -64,6 +65,8 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
         &[
             Bug::NoGrantBarrier,
             Bug::GrantSkipsSuspected,
+            Bug::BreakSkipsSuspected,
+            Bug::LaterBreaksOverlooked,
             Bug::ForeignWritesBreakNothing,
             Bug::EpochBeforeAcknowledgement,
         ],
@@ -84,7 +87,15 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
     ("handles", &[Bug::ScavengerWithoutGeneration]),
     ("create once", &[Bug::NoCreateGuidDedupe, Bug::MarkRemovedBeforeGrant]),
     ("conflicts", &[Bug::ReadIndexNotAwaited, Bug::CancelAnsweredAtOnce]),
-    ("locks", &[Bug::LocksLostAtReclaim, Bug::RecordedWithoutLocks]),
+    (
+        "locks",
+        &[
+            Bug::LocksLostAtReclaim,
+            Bug::RecordedWithoutLocks,
+            Bug::LockBreaksNoLease,
+            Bug::ReadsIgnoreLocks,
+        ],
+    ),
     ("breaks", &[Bug::BreakTimerRunsOn, Bug::AbsentBreakEnds]),
     ("epochs", &[Bug::EpochPerNode]),
     ("right owner", &[Bug::AnybodyReclaims]),
@@ -105,6 +116,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
     ),
     ("recorded steps", &[Bug::UnansweredStepFails]),
     ("recorded first", &[Bug::PersistentDecidedAlone]),
+    ("stable moves", &[Bug::ReleasedUnsynced]),
     ("watches", &[Bug::WatchMovesSilently, Bug::SnapshotHidesChanges]),
     (
         "honest answers",
@@ -118,6 +130,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
             Bug::ListingPositionAhead,
             Bug::OneRepeatChecked,
             Bug::TransientOpenOnOldState,
+            Bug::ReadIndexReused,
             Bug::TransientOpenIgnoresHolder,
             Bug::SecondNameUnnoticed,
             Bug::ReturnedDuringStep,

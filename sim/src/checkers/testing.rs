@@ -36,7 +36,7 @@ pub fn client(number: u8, event: ClientEvent) -> Event {
 }
 
 pub fn write_op(offset: u64) -> StorageOp {
-    StorageOp::Write { file: file(1), offset, length: 512 }
+    StorageOp::Write { file: file(1), offset, length: 512, stable: true }
 }
 
 pub fn write_invoked(op: u64, handle: u64, stamp: u64) -> Event {

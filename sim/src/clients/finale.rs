@@ -23,6 +23,7 @@ impl Client {
             Some(Role::Steals) => self.steal().await,
             Some(Role::Moves) => self.move_about().await,
             Some(Role::Quarrels) => self.quarrel().await,
+            Some(Role::Reads) => self.keep_reading().await,
             Some(Role::Probes) => self.probe_nodes().await,
         }
         self.leave_for_another_node().await;

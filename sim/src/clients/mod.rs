@@ -21,6 +21,7 @@ mod own_waits;
 mod paging;
 mod probing;
 mod quarrelling;
+mod reading;
 mod reclaim;
 mod renaming;
 mod segments;

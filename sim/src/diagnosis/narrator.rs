@@ -116,8 +116,13 @@ impl Narrator {
                     work_name(op, &file, block),
                     generation.unwrap_or_default()
                 );
-                let is_detail =
-                    matches!(op, StorageOp::Look | StorageOp::Read { .. } | StorageOp::Change);
+                let is_detail = matches!(
+                    op,
+                    StorageOp::Look
+                        | StorageOp::Read { .. }
+                        | StorageOp::Sync { .. }
+                        | StorageOp::Change
+                );
                 Narration { file, block, is_detail, ..Narration::new(who, what) }
             }
             Event::Dropped { number, by, why } => {
@@ -303,6 +308,7 @@ fn work_name(op: &StorageOp, file: &Option<String>, block: Option<u32>) -> Strin
         StorageOp::Overwrite { .. } => "an overwrite of",
         StorageOp::Named { .. } | StorageOp::Moved { .. } => "the name",
         StorageOp::Removed { .. } => "the removal of",
+        StorageOp::Sync { .. } => "a sync of",
         StorageOp::Change => "a change of",
         _ => "a look at",
     };

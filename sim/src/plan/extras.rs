@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::recorder::hash_of;
 
-use super::{Effect, Fault, Fencing, GapFreeze, Plan, ReplyFault, Target, words};
+use super::{Effect, Fault, Fencing, GapFreeze, ONE_KIND, Plan, ReplyFault, Target, words};
 
 /// In runs that last as long as this, clients work slowly, because such a run costs as much as ten others.
 pub(super) const LONG: Duration = Duration::from_secs(60);
@@ -33,6 +33,8 @@ pub enum Role {
     Quarrels,
     /// Changes files through one node, and tests at once whether another one knows of that.
     Probes,
+    /// Reads one file again and again, from its cache whenever it may.
+    Reads,
 }
 
 /// The parts that this module adds to a plan.
@@ -622,7 +624,7 @@ impl Plan {
 
 /// A fault that comes with one kind of reply.
 pub(super) fn after(kind: &str, skip: u32, effect: Effect, lasts: Duration) -> Fault {
-    let modulus = 1 << 16;
+    let modulus = ONE_KIND;
     let remainder = (hash_of(kind.as_bytes()) % u64::from(modulus)) as u32;
     Fault::AfterReply(ReplyFault { remainder, modulus, skip, effect, lasts, cut_clients: false })
 }

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Plan, words};
 
+/// The modulus with which a fault chooses one kind of step, and hardly ever another one with it.
+pub const ONE_KIND: u32 = 1 << 16;
+
 /// The node that a fault strikes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {

@@ -26,11 +26,12 @@ use holdfast_server::config::Timers as Elections;
 use serde::{Deserialize, Serialize};
 
 pub use extras::{Extras, Role};
-pub use faults::{Effect, Fault, GapFreeze, ReplyFault, Target};
+pub use faults::{Effect, Fault, GapFreeze, ONE_KIND, ReplyFault, Target};
 pub use smaller::Oddity;
 
 /// Planted bugs that show only where nodes decide alone.
-const DELEGATION_BUGS: [PlantedBug; 9] = [
+const DELEGATION_BUGS: [PlantedBug; 10] = [
+    PlantedBug::RecordedDuringStep,
     PlantedBug::DelegatedWhileUsed,
     PlantedBug::RecordedWithoutLocks,
     PlantedBug::DecidedWhileRecorded,
@@ -43,7 +44,10 @@ const DELEGATION_BUGS: [PlantedBug; 9] = [
 ];
 
 /// Planted bugs that show only to a client that probes two nodes.
-const PROBED_BUGS: [PlantedBug; 5] = [
+const PROBED_BUGS: [PlantedBug; 8] = [
+    PlantedBug::ReleasedUnsynced,
+    PlantedBug::ReadIndexReused,
+    PlantedBug::RecordedDuringStep,
     PlantedBug::TransientOpenOnOldState,
     PlantedBug::TransientOpenIgnoresHolder,
     PlantedBug::SecondNameUnnoticed,

@@ -60,6 +60,7 @@ fn oddities(extras: &Extras) -> Vec<String> {
         (Role::Steals, "try to reclaim files of others"),
         (Role::Moves, "move applications between clients"),
         (Role::Quarrels, "change the same names as others"),
+        (Role::Reads, "read one file again and again"),
         (Role::Probes, "test what one node knows of changes through another"),
     ] {
         if extras.further.contains(&role) {

@@ -10,7 +10,7 @@ use holdfast_cluster::gap::Gap;
 use holdfast_server::config::Timers as Elections;
 
 use super::extras::{LONG, after, millis};
-use super::{Effect, Fault, Fencing, GapFreeze, Plan, ReplyFault, Role};
+use super::{Effect, Fault, Fencing, GapFreeze, ONE_KIND, Plan, ReplyFault, Role};
 use crate::recorder::hash_of;
 
 /// Replies with which the steps end that create, move or remove a name, and moments before such a step is recorded.
@@ -39,7 +39,7 @@ impl Plan {
             3..14 => self.notify_late(random),
             14..19 => self.change_what_is_listed(random),
             19..23 => self.hurry_about(random),
-            _ => {}
+            _ => self.overtake_writes(random),
         }
     }
 
@@ -55,6 +55,7 @@ impl Plan {
             0..4 => self.interrupt_changes_of_names(random),
             4..7 if !loses_log => self.miss_entries(random),
             7..9 if self.fencing != Fencing::Time => self.write_while_cut_off(random),
+            9 if !loses_log && self.fencing != Fencing::Kill => self.isolate_readers(random),
             _ => {}
         }
     }
@@ -186,6 +187,42 @@ impl Plan {
         self.faults.push((self.faulty.saturating_sub(Duration::from_millis(100)), cut));
     }
 
+    /// Some clients only read a file, and get a new lease after each break. The others write it, on average once in
+    /// `every`.
+    fn write_beside_readers(&mut self, every: Duration) {
+        self.need(&[Role::Reads; 3]);
+        self.extras.crowds = false;
+        let workload = &mut self.workload;
+        (workload.files, workload.blocks, workload.in_a_row) = (1, 1, 1);
+        (workload.lease_percent, workload.write_lease_percent) = (100, 0);
+        (workload.open, workload.close, workload.create, workload.wander) = (1, 0, 0, 2);
+        (workload.write, workload.read, workload.lock) = (20, 0, 0);
+        workload.think = every * 2 * u32::from(self.clients);
+    }
+
+    /// Nodes are cut off together with their readers, and answer them until their node leases end. They are suspected
+    /// before that, while other nodes write.
+    fn isolate_readers(&mut self, random: &mut SimRandom) {
+        self.write_beside_readers(millis(random, 200, 500));
+        self.faults.clear();
+        let mut at = BEGINS + millis(random, 0, 500);
+        while at + Duration::from_secs(2) < self.faulty {
+            let (node, lasts) = (self.some_node(random), millis(random, 1_000, 1_600));
+            self.faults
+                .push((at, Fault::Isolate { node, with_clients: true, one_way: false, lasts }));
+            at += lasts + millis(random, 800, 1_400);
+        }
+    }
+
+    /// Writes go on so long after they have broken leases that readers get new ones meanwhile, and lose them to other
+    /// writes.
+    fn overtake_writes(&mut self, random: &mut SimRandom) {
+        self.write_beside_readers(millis(random, 40, 150));
+        self.faults.clear();
+        self.slow_all_along("decided_BreakForIo", millis(random, 200, 600));
+        self.slow_all_along("BreakToSocket", millis(random, 100, 400));
+    }
+
     /// Varies runs in which nodes are lost often: leaders are elected as soon as an administrator may have it, file
     /// descriptors are opened for nearly each operation, and there is a second volume with a fence of its own.
     pub(super) fn lose_nodes_in_other_ways(&mut self) {
@@ -236,7 +273,7 @@ impl Plan {
 
     /// Makes each second step of one kind slow from the beginning to the end of the run.
     fn slow_all_along(&mut self, kind: &str, by: Duration) {
-        let modulus = 1 << 16;
+        let modulus = ONE_KIND;
         let remainder = (hash_of(kind.as_bytes()) % u64::from(modulus)) as u32;
         let slow = Fault::SlowKinds { remainder, modulus, by, lasts: self.faulty };
         self.faults.push((BEGINS, slow));

@@ -200,6 +200,15 @@ impl fmt::Debug for Submits<'_> {
     }
 }
 
+/// The moment after a command was decided, by the name of the command.
+struct Decided(String);
+
+impl fmt::Debug for Decided {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "decided_{}", self.0)
+    }
+}
+
 /// The cluster as the tasks of a node use it. Some calls take longer than others.
 pub struct Slowed<C> {
     pub inner: Arc<C>,
@@ -239,7 +248,9 @@ impl<C: Cluster> Cluster for Slowed<C> {
     async fn submit(&self, command: Command) -> Result<Outcome, SubmitError> {
         self.step().await;
         reply_faults::passed(&self.world, &Submits(&command)).await;
+        let decided = Decided(reply_faults::first_word(&command));
         let outcome = self.inner.submit(command).await;
+        reply_faults::passed_if_named(&self.world, &decided).await;
         self.step().await;
         outcome
     }

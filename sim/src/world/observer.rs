@@ -34,9 +34,29 @@ struct Seen {
     diffs_alone: BTreeMap<NodeLife, StateDiff>,
     /// Submits that were refused.
     refused: BTreeSet<SubmitId>,
+    /// Submits that have moved files into the log.
+    recorded: BTreeSet<SubmitId>,
 }
 
 impl Seen {
+    /// Describes an open that an entry was to move into the log, and that is gone although its session is served.
+    fn lost_in_record(
+        &mut self,
+        entry: &Entry,
+        outcome: &Outcome,
+        state: &State,
+    ) -> Option<String> {
+        let Command::RecordFiles { files, .. } = &entry.command else { return None };
+        if *outcome != Outcome::Done || !self.recorded.insert(entry.submit) {
+            return None;
+        }
+        let is_served = |(life, session)| state.session(session).is_some_and(|it| it.life == life);
+        let mut opens = files.iter().flat_map(|file| file.state.opens());
+        let lost = opens
+            .find(|open| open.bound_to().is_some_and(is_served) && state.open(open.id).is_none())?;
+        Some(format!("open {} of {} is lost on its way into the log", lost.id, lost.place.path))
+    }
+
     /// Processes the outcome of an entry.
     fn judge_repeat(&mut self, index: u64, entry: &Entry, outcome: &Outcome) -> Option<Event> {
         let Entry { submit, command, .. } = entry;
@@ -72,6 +92,7 @@ pub fn watch(world: &Arc<World>) {
                 let Some(number) = world.here().map(|machine| machine.number) else { return };
                 let mut seen = seen.borrow_mut();
                 let first = *index > seen.index;
+                let lost = first.then(|| seen.lost_in_record(entry, &applied.outcome, state));
                 world.recorder.record(Event::EntryApplied {
                     node: NodeId(number),
                     index: *index,
@@ -85,7 +106,8 @@ pub fn watch(world: &Arc<World>) {
                     broken: match first && index % CHECK_ONE_IN == 0 {
                         true => state.check().err().or(twice_created(state)),
                         false => None,
-                    },
+                    }
+                    .or(lost.flatten()),
                 });
                 if first {
                     seen.index = *index;

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::World;
 use crate::event::At;
-use crate::plan::{Effect, ReplyFault};
+use crate::plan::{Effect, ONE_KIND, ReplyFault};
 use crate::recorder::hash_of;
 
 /// Steps that are slow for a while, by the numbers of their kinds.
@@ -70,15 +70,17 @@ impl ReplyFaults {
         Some((armed.remove(at), kind))
     }
 
-    /// How much longer a step takes because its kind is slow at present.
-    fn delay(&self, step: &dyn Debug, now: At) -> Duration {
+    /// How much longer a step takes because its kind is slow at present. Faults with a smaller modulus than `least`
+    /// do not count.
+    fn delay(&self, step: &dyn Debug, least: u32, now: At) -> Duration {
         let mut slow = self.slow.lock();
         slow.retain(|slow| now < slow.until);
         if slow.is_empty() {
             return Duration::ZERO;
         }
         let number = hash_of(first_word(step).as_bytes());
-        let Some(slow) = slow.iter().find(|slow| is_among(number, slow.kinds)) else {
+        let is_meant = |slow: &&SlowKinds| slow.kinds.1 >= least && is_among(number, slow.kinds);
+        let Some(slow) = slow.iter().find(is_meant) else {
             return Duration::ZERO;
         };
         let mut random = self.random.lock();
@@ -148,7 +150,7 @@ pub fn pass(world: &Arc<World>, moment: &Moment<'_>) -> Option<Stop> {
         Moment::Loss(_) => return lose(world),
     };
     let Some((fault, kind)) = world.reply_faults.pass(reply) else {
-        let delay = world.reply_faults.delay(reply, world.recorder.now());
+        let delay = world.reply_faults.delay(reply, 0, world.recorder.now());
         return (!delay.is_zero()).then(|| late(world, delay, number, gap));
     };
     let (weak, lasts) = (Arc::downgrade(world), fault.lasts);
@@ -194,6 +196,16 @@ pub fn pass(world: &Arc<World>, moment: &Moment<'_>) -> Option<Stop> {
     })
 }
 
+/// Delays a step that only faults for this one kind can slow down.
+pub async fn passed_if_named(world: &Weak<World>, step: &(dyn Debug + Sync)) {
+    let delay = world.upgrade().map_or(Duration::ZERO, |world| {
+        world.reply_faults.delay(step, ONE_KIND, world.recorder.now())
+    });
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
+}
+
 /// Lets a task of a node continue late.
 fn late(world: &Arc<World>, by: Duration, number: u64, gap: Option<Gap>) -> Stop {
     let weak = Arc::downgrade(world);
@@ -219,7 +231,7 @@ pub fn went_on(world: &Weak<World>, node: u64, gap: Option<Gap>) {
 }
 
 /// Returns the name with which the text of a value begins.
-fn first_word(value: &dyn Debug) -> String {
+pub(super) fn first_word(value: &dyn Debug) -> String {
     let mut word = Word(String::new());
     // Writing fails at the end of the word.
     let _ = write!(word, "{value:?}");

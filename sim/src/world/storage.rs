@@ -195,9 +195,13 @@ fn op(operation: &Operation) -> StorageOp {
         Operation::Read { key, offset, len } => {
             StorageOp::Read { file: *key, offset: *offset, length: u64::from(*len) }
         }
-        Operation::Write { key, offset, data, .. } => {
-            StorageOp::Write { file: *key, offset: *offset, length: data.len() as u64 }
-        }
+        Operation::Write { key, offset, data, stable } => StorageOp::Write {
+            file: *key,
+            offset: *offset,
+            length: data.len() as u64,
+            stable: *stable,
+        },
+        Operation::Sync { key } => StorageOp::Sync { file: *key },
         Operation::Resize { key, .. } => StorageOp::Resize { file: *key },
         Operation::Overwrite { key, streams_in_use } => {
             StorageOp::Overwrite { file: *key, streams_in_use: streams_in_use.clone() }

@@ -394,7 +394,9 @@ impl LocalMachine {
 
     /// The state of files that are to be recorded. None while a storage step concerns one of them.
     pub fn states_to_record(&mut self, files: &BTreeSet<FileKey>) -> Option<Vec<RecordedFile>> {
-        if files.iter().any(|file| self.is_busy(*file)) {
+        if files.iter().any(|file| self.is_busy(*file))
+            && !planted::is(PlantedBug::RecordedDuringStep)
+        {
             return None;
         }
         for file in files {

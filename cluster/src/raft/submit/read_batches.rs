@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Mutex;
 
+use crate::planted::{self, PlantedBug};
+
 /// The requests of one node for a read index, numbered from 1.
 #[derive(Default)]
 pub struct ReadBatches {
@@ -23,7 +25,9 @@ impl ReadBatches {
     pub async fn join<E>(&self, request: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let too_old = self.begun.load(Ordering::SeqCst);
         let mut succeeded = self.succeeded.lock().await;
-        if *succeeded <= too_old {
+        let reuses =
+            planted::is(PlantedBug::ReadIndexReused) && *succeeded == too_old && too_old > 0;
+        if *succeeded <= too_old && !reuses {
             let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
             request.await?;
             *succeeded = number;

@@ -8,8 +8,9 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_cluster::command::{Command, NodeLife};
 use holdfast_cluster::outcome::BrokenLease;
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{LeaseId, State};
+use holdfast_cluster::state::{LeaseId, NodeRecord, NodeStatus, State};
 use holdfast_proto::types::FileKey;
 
 use crate::node::Node;
@@ -94,5 +95,11 @@ async fn wait_one(node: &Node, index: u64, lease: &BrokenLease) {
 fn has_no_say(state: &State, lease: &BrokenLease, teller: NodeLife) -> bool {
     let id = LeaseId { client_guid: lease.client_guid, key: lease.key };
     let given_up = |(file, _): (FileKey, _)| state.is_cut_off(teller, file.volume);
+    let is_suspected = |record: &NodeRecord| matches!(record.status, NodeStatus::Suspected { .. });
+    if planted::is(PlantedBug::BreakSkipsSuspected)
+        && state.node(teller.node).is_some_and(is_suspected)
+    {
+        return true;
+    }
     state.has_ended(teller) || state.lease(id).is_some_and(given_up)
 }

@@ -2,6 +2,7 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{BrokenLease, Outcome};
+use holdfast_cluster::planted::{self, PlantedBug};
 
 use crate::node::caching::break_wait;
 use crate::node::opens::descriptors;
@@ -44,7 +45,7 @@ pub async fn begin_io<'a>(
         };
         match entered {
             Ok(file) => {
-                if !broken.by_entry.is_empty() {
+                if !broken.by_entry.is_empty() && !planted::is(PlantedBug::LaterBreaksOverlooked) {
                     // Other clients may have got leases, and lost them, since the last entry.
                     let leases = ctx.node.cluster.state().untold_by(open.file, open.open.open);
                     broken.by_entry.push((ctx.node.cluster.applied(), leases));

@@ -36,7 +36,10 @@ pub async fn seal(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId> {
             node.gate.drain_open(open.open).await;
         }
     }
-    let unsynced: Vec<_> = opens.iter().filter(|open| open.descriptor.is_unsynced()).collect();
+    let must_sync = |open: &&Arc<LocalOpen>| {
+        open.descriptor.is_unsynced() && !planted::is(PlantedBug::ReleasedUnsynced)
+    };
+    let unsynced: Vec<_> = opens.iter().filter(must_sync).collect();
     let mut lost = Vec::new();
     for some in unsynced.chunks(SYNCS_MAX) {
         let synced = join_all(some.iter().map(|open| make_stable(node, open))).await;

@@ -15,14 +15,15 @@ use holdfast_proto::msg::create::{
     DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
 };
 use holdfast_proto::msg::lock::LockFlags;
-use holdfast_proto::msg::{CreateRequest, Response};
+use holdfast_proto::msg::{CreateRequest, Response, WriteRequest};
 use holdfast_proto::types::{AccessMask, SessionId, ShareAccess};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Client;
+use super::io::block_of;
 use super::line::{Caller, directory_request, file_request, lock_request, with_lease};
 use super::{guid, ordinary_share_of, share_of};
-use crate::event::ClientEvent;
+use crate::event::{ClientEvent, Stamp};
 use prober::{Interrupted, Prober, existing};
 
 /// Longest pause in which a node may ask to decide alone, or may record a durable open, in milliseconds.
@@ -79,7 +80,7 @@ impl Client {
         self.leave_unused().await;
         let probe = Probe { first, second, dir, name };
         let later = Duration::from_micros(self.later.below(LATER_MICROS));
-        match self.later.below(7) {
+        match self.later.below(8) {
             0 => probe.deletion().await,
             1 => probe.second_name().await,
             2 => probe.creation(later).await,
@@ -99,7 +100,7 @@ impl Client {
         sleep(Duration::from_millis(self.later.below(UNUSED_MILLIS))).await;
     }
 
-    /// Opens a file durably and locks it, loses the connection, and asks the other node for the open. The open and its lock
+    /// Opens a file durably, writes and locks it, loses the connection, and asks the other node for the open. The open and its lock
     /// are there as long as the first node lives, whether it had recorded them or not.
     async fn probe_durable_open(
         &mut self,
@@ -108,17 +109,29 @@ impl Client {
         nodes: [u64; 2],
     ) -> Probed {
         let (flags, create_guid) = (DurableHandleFlags::NONE, guid(&mut self.later));
-        let leased = with_lease(existing(&probe.name), guid(&mut self.later));
+        let mut leased = with_lease(existing(&probe.name), guid(&mut self.later));
+        leased.desired_access |= AccessMask::DELETE;
         let (mut durable, mut reconnect) = (leased.clone(), leased);
-        let timeout = self.around.plan.handle_timeout_millis;
+        let lasts = self.around.plan.handle_timeout_millis;
         durable.contexts.durable_request_v2 =
-            Some(DurableHandleRequestV2 { timeout, flags, create_guid });
+            Some(DurableHandleRequestV2 { timeout: lasts, flags, create_guid });
         let holder = self.prober(caller.clone(), nodes[0]).await?;
         let begun = Instant::now();
         let opened = holder.create(durable).await?;
         let (file_id, promise) = (opened.file_id, opened.contexts.durable_v2.ok_or(Interrupted)?);
+        // Zeros, because checkers take other data for a write that they were not told of.
+        holder
+            .need(WriteRequest { file_id, data: block_of(Stamp(0)), ..WriteRequest::default() })
+            .await?;
         holder.need(lock_request(file_id, LockFlags::EXCLUSIVE_LOCK)).await?;
-        self.leave_unused().await;
+        if self.later.percent(50) {
+            // The connection ends while the file is being renamed, so that no answer is expected.
+            let to = format!("{}\\renamed", probe.dir);
+            let rename = holder.ask_for_name(file_id, FileInformationClass::RENAME, &to);
+            let _ = timeout(Duration::from_micros(self.later.below(LATER_MICROS)), rename).await;
+        } else {
+            self.leave_unused().await;
+        }
         let previous = holder.line.envelope.session;
         drop(holder);
         let again = self.prober(Caller { previous, ..caller }, nodes[1]).await?;

@@ -4,6 +4,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::command::{LockRange, LockSequence, OpenRef};
+use crate::planted::{self, PlantedBug};
 use crate::state::{ByteLock, is_addressable, limits};
 
 impl Transition<'_> {
@@ -46,7 +47,7 @@ impl Transition<'_> {
         let own = state.open(open.open).and_then(|found| found.lease_id());
         let reachable = |lease| self.state.is_reachable(lease);
         let met = state.contend_io(own, &reachable);
-        if self.meet(file, met).waits {
+        if !planted::is(PlantedBug::LockBreaksNoLease) && self.meet(file, met).waits {
             sometimes!("lock_waits_for_a_lease");
             return Decided::Wait(WaitOn::File(file));
         }

@@ -38,7 +38,7 @@ pub(super) fn check(
         Io::Resize => (None, true),
         Io::Other => return Ok(()),
     };
-    if let Some(range) = range {
+    if let Some(range) = range.filter(|_| writes || !planted::is(PlantedBug::ReadsIgnoreLocks)) {
         let length = range.end.saturating_sub(range.start);
         if state.lock_conflict(file, open, range.start, length, writes) {
             return Err(GateError::Locked);
