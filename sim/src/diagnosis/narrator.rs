@@ -116,13 +116,7 @@ impl Narrator {
                     work_name(op, &file, block),
                     generation.unwrap_or_default()
                 );
-                let is_detail = matches!(
-                    op,
-                    StorageOp::Look
-                        | StorageOp::Read { .. }
-                        | StorageOp::Sync { .. }
-                        | StorageOp::Change
-                );
+                let is_detail = is_routine(op);
                 Narration { file, block, is_detail, ..Narration::new(who, what) }
             }
             Event::Dropped { number, by, why } => {
@@ -297,6 +291,12 @@ impl Narrator {
 
 fn named(block: &Block) -> String {
     format!("block {} of {}", block.index, block.file)
+}
+
+/// True for storage operations that change no data and no name.
+fn is_routine(op: &StorageOp) -> bool {
+    use StorageOp::{Change, Look, Read, Sync};
+    matches!(op, Look | Read { .. } | Sync { .. } | Change)
 }
 
 /// Description of a storage operation.
