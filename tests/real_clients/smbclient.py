@@ -20,7 +20,7 @@ WAYS = [
     ("SMB3_00", "encrypt", None),
     ("SMB3_02", "sign", None),
     ("SMB3_02", "encrypt", None),
-    *(("SMB3_11", "sign", name) for name in ("hmac-sha256", "aes-128-cmac", "aes-128-gmac")),
+    *(("SMB3_11", "sign", name) for name in ("hmac-sha256", "aes-128-cmac")),
     *(
         ("SMB3_11", "encrypt", name)
         for name in ("aes-128-ccm", "aes-128-gcm", "aes-256-ccm", "aes-256-gcm")

@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use super::CommandResult;
 use super::node_selector::{ConfigFile, done};
-use crate::config::NodeConfig;
+use crate::config::{DELEGATION_WARNING, NodeConfig};
 use crate::host::certificates::CertificateFolder;
 
 /// Commands for settings files.
@@ -41,8 +41,9 @@ const EXAMPLE: &str = r#"A configuration file:
   certificates = "/etc/holdfast/certificates"
                                    # needed unless all nodes use loopback; see
                                    # `holdfast cluster certificates --help`
-  delegation = true                # default: the node decides without the others
-                                   # in directories that only its clients use
+  delegation = false               # default. true: the node decides without the
+                                   # others in directories that only its clients
+                                   # use. Faster, but it can lose data
 
   [[cluster.peer]]                 # one entry for each node with which the
   id = 1                           # cluster begins, including this one
@@ -132,6 +133,9 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     let config = NodeConfig::load(&file)?;
     for missing in missing_on_this_host(&config) {
         eprintln!("warning: {missing}");
+    }
+    if config.delegation {
+        eprintln!("warning: {DELEGATION_WARNING}");
     }
     done(format_args!("{}: {}", file.display(), text(&config)))
 }

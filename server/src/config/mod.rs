@@ -40,6 +40,9 @@ pub use witness::WitnessSettings;
 const DEFAULT_SMB_LISTEN: &str = "0.0.0.0:445";
 /// The most nodes of a cluster. All of them vote.
 pub const NODES_MAX: usize = 9;
+/// What `config check` and a starting node report if delegation is switched on.
+pub const DELEGATION_WARNING: &str = "cluster.delegation is on: it can lose acknowledged writes and \
+    let two clients open a file exclusively. Remove the setting unless the data is disposable";
 
 /// Configuration of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,7 +64,8 @@ pub struct NodeConfig {
     /// Folder of this node's certificate and of the authorities that it trusts. `None`: the nodes
     /// communicate in plain text, which is allowed only over loopback.
     pub certificates: Option<PathBuf>,
-    /// The node may decide alone beneath directories that no other node uses.
+    /// The node may decide alone beneath directories that no other node uses. Off by default: see
+    /// [`DELEGATION_WARNING`].
     pub delegation: bool,
     /// Paths of the volumes of the shared storage on this host.
     pub volumes: BTreeMap<VolumeId, PathBuf>,
@@ -135,8 +139,8 @@ impl NodeConfig {
         if let Some(folder) = &self.certificates {
             text += &format!("certificates = {}\n", quoted(&folder.to_string_lossy()));
         }
-        if !self.delegation {
-            text += "delegation = false\n";
+        if self.delegation {
+            text += "delegation = true\n";
         }
         for (id, address) in &self.peers {
             text += &format!("\n[[cluster.peer]]\nid = {}\naddress = \"{address}\"\n", id.0);
@@ -185,7 +189,7 @@ fn read(root: &Section<'_>, base: &Path) -> Option<NodeConfig> {
     let peer_listen = cluster.required("listen", |v| v.node_address());
     let plain = cluster.absent("certificates");
     let certificates = cluster.optional("certificates", |v| v.path(base));
-    let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(true);
+    let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(false);
     let (peers, arbiters) = read_peers(&cluster, plain);
     cluster.finish();
     let arbiter = id.is_some_and(|id| arbiters.contains(&id));

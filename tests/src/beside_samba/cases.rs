@@ -82,10 +82,11 @@ pub fn all() -> Vec<Case> {
     cases.push(Case::new("lease break, until notified", "lease-notice", &[2]).spread());
     cases.push(Case::new("lease break, until opened", "lease-break", &[2]).spread());
     let mut cases: Vec<Case> = cases.into_iter().map(|case| case.with(&["--cmac"])).collect();
+    // Each server signs transfers with the algorithm that it prefers.
     for name in ["write", "read"] {
         let case = |how: &str| Case::new(&format!("{name}, {how}"), name, &[1, 8]);
-        let available = case("GMAC, continuously available").available();
-        cases.extend([case("GMAC"), case("GCM").with(&["--encrypt"]), available]);
+        let available = case("signed, continuously available").available();
+        cases.extend([case("signed"), case("encrypted").with(&["--encrypt"]), available]);
     }
     cases
 }

@@ -95,7 +95,7 @@ pub struct BenchArguments {
     /// Encrypt, even if neither server nor share requires it
     #[arg(long)]
     encrypt: bool,
-    /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server knows the faster AES-GMAC
+    /// Sign with AES-CMAC, as Linux and Windows 10 do, even if the server offers AES-GMAC (Holdfast does not)
     #[arg(long, conflicts_with = "encrypt")]
     cmac: bool,
     /// Print a JSON object in the end, for programs

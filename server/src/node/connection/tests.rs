@@ -15,7 +15,7 @@ fn negotiated() -> Negotiated {
     Negotiated {
         dialect: Dialect::SMB_3_1_1,
         client_guid: ClientGuid::default(),
-        signing: SigningAlgorithm::AesGmac,
+        signing: SigningAlgorithm::AesCmac,
         cipher: None,
         capabilities: GlobalCapabilities::NONE,
         leasing: true,

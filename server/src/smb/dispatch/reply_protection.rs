@@ -16,8 +16,8 @@ pub(super) enum ReplyProtection {
 
 impl ReplyProtection {
     /// Protection of the response to a request. A request with a wrong signature gets a signed
-    /// response, unless it names a session of another connection. One key must never sign two
-    /// messages with the same message id, which breaks AES-GMAC, and a forger could provoke that.
+    /// response, unless it names a session of another connection: a stranger could otherwise have
+    /// errors with message ids of their choice signed, and inject them into that connection.
     pub(super) fn of_answer(
         connection: &Connection,
         request: &Inbound,

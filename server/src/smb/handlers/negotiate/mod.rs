@@ -242,8 +242,23 @@ mod tests {
     fn the_best_common_algorithms_are_chosen() {
         let plan = plan(&request()).unwrap();
         assert_eq!(plan.dialect, Dialect::SMB_3_1_1);
-        assert_eq!(plan.algorithms.signing, SigningAlgorithm::AesGmac);
+        assert_eq!(plan.algorithms.signing, SigningAlgorithm::AesCmac);
         assert_eq!(plan.algorithms.cipher, Some(Cipher::Aes256Gcm));
+    }
+
+    #[test]
+    fn gmac_is_never_chosen() {
+        use wire::SigningAlgorithm as Offered;
+        for (offered, expected) in [
+            (vec![Offered::AES_GMAC, Offered::AES_CMAC], SigningAlgorithm::AesCmac),
+            (vec![Offered::AES_GMAC, Offered::HMAC_SHA256], SigningAlgorithm::HmacSha256),
+            // [MS-SMB2] 3.3.5.4: the algorithm if none is common.
+            (vec![Offered::AES_GMAC], SigningAlgorithm::AesCmac),
+        ] {
+            let mut request = request();
+            request.contexts.signing = Some(SigningCapabilities { signing_algorithms: offered });
+            assert_eq!(plan(&request).unwrap().algorithms.signing, expected);
+        }
     }
 
     /// [MS-SMB2] 3.3.5.4: the greatest common dialect.

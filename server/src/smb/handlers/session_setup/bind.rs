@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::EndHow;
 use holdfast_proto::NtStatus;
-use holdfast_proto::crypto::{PreauthHash, SigningAlgorithm};
+use holdfast_proto::crypto::PreauthHash;
 use holdfast_proto::msg::session_setup::SessionFlags;
 use holdfast_proto::types::{Dialect, SessionId};
 use tracing::info;
@@ -47,16 +47,8 @@ pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, F
     Ok(session)
 }
 
-/// Checks that the parameters of both connections fit together. Algorithms are checked first. The
-/// specification does not demand that, but Windows does it, and clients distinguish the statuses.
+/// Checks that the parameters of both connections fit together. Their signing algorithms may differ.
 fn check(session: SecurityTerms, ours: &Negotiated, signed: bool) -> Result<(), NtStatus> {
-    let gmac = SigningAlgorithm::AesGmac;
-    if session.signing != ours.signing && session.signing == gmac {
-        return Err(NtStatus::REQUEST_OUT_OF_SEQUENCE);
-    }
-    if session.signing != ours.signing && ours.signing == gmac {
-        return Err(NtStatus::NOT_SUPPORTED);
-    }
     if ours.dialect < Dialect::SMB_3_0 {
         return Err(NtStatus::REQUEST_NOT_ACCEPTED);
     }
@@ -101,7 +93,7 @@ pub(super) async fn complete(
 
 #[cfg(test)]
 mod tests {
-    use holdfast_proto::crypto::Cipher;
+    use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
     use holdfast_proto::msg::negotiate::GlobalCapabilities;
     use holdfast_proto::types::ClientGuid;
 
@@ -132,27 +124,25 @@ mod tests {
     /// [MS-SMB2] 3.3.5.5, and what Windows does where that leaves it open.
     #[test]
     fn connections_of_one_session_must_use_matching_algorithms() {
-        use SigningAlgorithm::{AesCmac, AesGmac, HmacSha256};
+        use SigningAlgorithm::{AesCmac, HmacSha256};
         let (ccm, gcm) = (Some(Cipher::Aes128Ccm), Some(Cipher::Aes128Gcm));
         let old = (0x0210, HmacSha256, None);
         let three = (0x0302, AesCmac, ccm);
-        let latest = (0x0311, AesGmac, gcm);
+        let latest = (0x0311, AesCmac, gcm);
         let invalid = Err(NtStatus::INVALID_PARAMETER);
         for (session, ours, expected) in [
             (latest, latest, Ok(())),
             (three, three, Ok(())),
-            // In 3.1.1 each connection may choose between the other two.
-            ((0x0311, AesCmac, gcm), (0x0311, HmacSha256, gcm), Ok(())),
-            ((0x0311, HmacSha256, gcm), (0x0311, AesCmac, gcm), Ok(())),
-            (latest, (0x0311, AesCmac, gcm), Err(NtStatus::REQUEST_OUT_OF_SEQUENCE)),
-            (latest, old, Err(NtStatus::REQUEST_OUT_OF_SEQUENCE)),
-            ((0x0311, AesCmac, gcm), latest, Err(NtStatus::NOT_SUPPORTED)),
-            (old, latest, Err(NtStatus::NOT_SUPPORTED)),
+            // In 3.1.1 each connection chooses its signing algorithm.
+            (latest, (0x0311, HmacSha256, gcm), Ok(())),
+            ((0x0311, HmacSha256, gcm), latest, Ok(())),
+            (latest, old, Err(NtStatus::REQUEST_NOT_ACCEPTED)),
+            (old, latest, invalid),
             (old, old, Err(NtStatus::REQUEST_NOT_ACCEPTED)),
             (three, old, Err(NtStatus::REQUEST_NOT_ACCEPTED)),
             (old, three, invalid),
             (three, (0x0300, AesCmac, ccm), invalid),
-            (latest, (0x0311, AesGmac, ccm), invalid),
+            (latest, (0x0311, AesCmac, ccm), invalid),
         ] {
             assert_eq!(judge(session, ours, true), expected, "{session:?} {ours:?}");
         }

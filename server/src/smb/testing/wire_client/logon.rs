@@ -125,7 +125,10 @@ impl WireClient {
                     ciphers: vec![negotiate::Cipher::AES_128_GCM],
                 }),
                 signing: Some(SigningCapabilities {
-                    signing_algorithms: vec![negotiate::SigningAlgorithm::AES_GMAC],
+                    signing_algorithms: vec![
+                        negotiate::SigningAlgorithm::AES_GMAC,
+                        negotiate::SigningAlgorithm::AES_CMAC,
+                    ],
                 }),
                 ..NegotiateContexts::default()
             },
