@@ -22,7 +22,8 @@ pub const FIRST: u32 = 1;
 ///   with everything that belongs to them. Kerberos keys of users.
 /// - 7: opens that their clients find again by an old name, however often the file was renamed.
 /// - 8: renames of directories that wait for deletions beneath them.
-pub const NEWEST: u32 = 8;
+/// - 9: the additions that the constants below name.
+pub const NEWEST: u32 = 9;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const BY_NAME: u32 = 4;
