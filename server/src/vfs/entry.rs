@@ -91,7 +91,8 @@ impl FileStat {
 
 /// A number that no other file gets, even after this one is removed. File systems use inodes again,
 /// and a client that remembers an inode's number would take the new file for the old one. 0 and the
-/// largest number mean that there is no number.
+/// largest number mean that there is no number. Clients keep these numbers across updates of the
+/// server: the function must never change.
 fn index_number(file: FileKey) -> u64 {
     // The finalizer of SplitMix64 spreads every bit over all others.
     let spread = |mut bits: u64| {
@@ -188,6 +189,19 @@ mod tests {
     use holdfast_proto::types::VolumeId;
 
     use super::*;
+
+    /// Linux mounts report "Stale file handle" for a file whose number changes, so no update may change these.
+    #[test]
+    fn index_numbers_are_those_of_earlier_releases() {
+        for (inode, birth_nanos, released) in [
+            (2, 0, 0x3dd5_eb04_03ed_dd79),
+            (131_073, 1_798_282_891_123_456_789, 0x85d7_099c_0a34_c7dd),
+            (1_099_511_627_776, 1, 0xf476_614f_f383_f5c5),
+        ] {
+            let file = FileKey { volume: VolumeId(1), file: (inode << 64) | birth_nanos };
+            assert_eq!(index_number(file), released);
+        }
+    }
 
     #[test]
     fn a_reused_inode_has_another_index_number() {
