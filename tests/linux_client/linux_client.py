@@ -84,6 +84,16 @@ def ip(*words):
     return subprocess.run(["ip", *words], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
+def kernel_environment(directory):
+    """The environment of the kernel's process. On processors with AMX, it preloads pad_xstate.c, built in `directory`."""
+    if "amx_tile" not in pathlib.Path("/proc/cpuinfo").read_text():
+        return os.environ
+    library = directory / "pad_xstate.so"
+    source = pathlib.Path(__file__).with_name("pad_xstate.c")
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+    return os.environ | {"LD_PRELOAD": str(library)}
+
+
 def remove_leftovers():
     """Removes the links of clients whose process was killed."""
     for link in os.listdir("/sys/class/net"):
@@ -137,7 +147,8 @@ class LinuxClient:
         ]
         with (self.dir / "console").open("wb") as console:
             self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=console, stderr=subprocess.STDOUT, start_new_session=True
+                command, stdin=subprocess.DEVNULL, stdout=console, stderr=subprocess.STDOUT, start_new_session=True,
+                env=kernel_environment(self.dir),
             )
 
     def forward(self):
