@@ -12,7 +12,8 @@ use holdfast_proto::types::{FileAttributes, FileKey};
 
 use super::unix_rights::UnixRights;
 use super::{
-    Entry, FileKind, FileStat, Listing, Overwrite, SetTimes, StreamInfo, VfsError, VfsResult, zeros,
+    Entry, FileKind, FileStat, Listing, NameFilter, Overwrite, SetTimes, StreamInfo, VfsError,
+    VfsResult, zeros,
 };
 
 /// An open file or directory. It is closed when the last reference is dropped.
@@ -138,6 +139,16 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// Names that clients cannot use and the server's own folders are left out. Entries that are added
     /// or removed during a listing may be missing or present. All others are returned exactly once.
     async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<Listing>;
+
+    /// Lists like [`VfsFile::list`], but may leave out names that `filter` rejects, without reading their attributes.
+    async fn list_filtered(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+        _filter: &NameFilter,
+    ) -> VfsResult<Listing> {
+        self.list(after, limit).await
+    }
 
     /// Finds one entry of [`VfsFile::list`] by name, matched as in
     /// [`Vfs::resolve`](super::Vfs::resolve), without listing the directory.

@@ -29,7 +29,7 @@ use crate::smb::handlers::create::links;
 use crate::smb::handlers::wildcard;
 use crate::vfs::short_names::short_name;
 use crate::vfs::{
-    Entry, FileKind, FileStat, VfsFile, VfsResult, check_name, ea_size, foreign_names,
+    Entry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size, foreign_names,
 };
 
 /// Number of entries that are read from the storage at once, and the number if the client wants
@@ -261,7 +261,8 @@ async fn read_ahead(
         return Ok(dots.collect());
     }
     let after = search.last_name.as_deref().filter(|name| !matches!(*name, "." | ".."));
-    let batch = directory.list(after, most).await?;
+    let batch =
+        directory.list_filtered(after, most, &NameFilter::of_pattern(&search.pattern)).await?;
     search.end = batch.end;
     Ok(batch.entries)
 }
@@ -314,4 +315,35 @@ fn note_position(ctx: &RequestContext, open: &LocalOpen, pattern: String, last_n
             tracing::debug!(%error, "cannot record the position of a directory listing");
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All texts of `alphabet` with one to `length` characters.
+    fn texts(alphabet: &str, length: usize) -> Vec<String> {
+        let mut all = Vec::new();
+        let mut longest = vec![String::new()];
+        for _ in 0..length {
+            let extended = |text: String| alphabet.chars().map(move |c| format!("{text}{c}"));
+            longest = longest.into_iter().flat_map(extended).collect();
+            all.extend(longest.iter().cloned());
+        }
+        all
+    }
+
+    #[test]
+    fn the_filter_of_a_pattern_accepts_every_name_that_the_pattern_matches() {
+        let mut names = texts("aB.", 4);
+        names.extend(["Annual report.b", "a:b", "äb"].map(str::to_owned));
+        let mut patterns = texts("Ab.*?<>\"", 4);
+        patterns.extend(["*~*.B", "?\u{F022}*", "*\u{F029}", "Ä*"].map(str::to_owned));
+        for pattern in &patterns {
+            let filter = NameFilter::of_pattern(pattern);
+            for name in names.iter().filter(|name| !filter.accepts(name)) {
+                assert!(!is_meant(pattern, name), "{pattern:?} matches {name:?}");
+            }
+        }
+    }
 }

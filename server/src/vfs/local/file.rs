@@ -28,8 +28,8 @@ use super::volume::{Volume, kind_of, retry};
 use super::walk;
 use crate::vfs::unix_rights::UnixRights;
 use crate::vfs::{
-    Entry, FileKind, FileRef, FileStat, KEPT_ATTRIBUTES, Listing, OpenAccess, Overwrite, SetTimes,
-    StreamInfo, VfsError, VfsFile, VfsResult, zeros,
+    Entry, FileKind, FileRef, FileStat, KEPT_ATTRIBUTES, Listing, NameFilter, OpenAccess,
+    Overwrite, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
 };
 
 /// The longest read that is tried without blocking: copying it takes some tens of microseconds.
@@ -412,10 +412,21 @@ impl VfsFile for LocalFile {
     }
 
     async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<Listing> {
+        self.list_filtered(after, limit, &NameFilter::default()).await
+    }
+
+    async fn list_filtered(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+        filter: &NameFilter,
+    ) -> VfsResult<Listing> {
         self.must_be(FileKind::Directory)?;
         let after = after.map(str::to_owned);
+        let filter = filter.clone();
         self.run(move |opened| {
             let mut window = opened.window.lock();
+            window.set_filter(filter);
             opened.volume.list(opened.fd(), opened.key, &mut window, after.as_deref(), limit)
         })
         .await

@@ -2,7 +2,8 @@
 //!
 //! A file system lists a directory in its own order, which cannot be resumed at a name. A window of
 //! the names that come next is therefore kept sorted, and read again when it is used up. This
-//! limits the memory of a listing, however large the directory is.
+//! limits the memory of a listing, however large the directory is. Names that the filter of a search
+//! rejects never enter the window, so that a search with few hits reads the directory once.
 //!
 //! The window is dropped at the end of the listing. If the windows of a volume have too many names
 //! already, it is dropped after each response.
@@ -17,7 +18,7 @@ use holdfast_proto::types::{FileKey, FoldedName};
 use super::volume::Volume;
 use super::walk::each_name;
 use crate::vfs::name_rules::is_sayable;
-use crate::vfs::{Listing, VfsResult};
+use crate::vfs::{Listing, NameFilter, VfsResult};
 
 /// The most names in the window of one descriptor.
 const WINDOW: usize = 16_384;
@@ -72,6 +73,8 @@ fn order(name: &str) -> Order {
 /// Sorted names that follow `after`, up to the last one read.
 #[derive(Debug, Default)]
 pub(super) struct Window {
+    /// Only names that this filter accepts are in the window.
+    filter: NameFilter,
     /// The window begins after this name.
     after: Option<Order>,
     names: Vec<Order>,
@@ -84,6 +87,18 @@ pub(super) struct Window {
 }
 
 impl Window {
+    /// Sets the filter for the next listing. Names that were read with another one are dropped.
+    pub(super) fn set_filter(&mut self, filter: NameFilter) {
+        if self.filter != filter {
+            *self = Window { filter, ..Window::default() };
+        }
+    }
+
+    /// Drops the names, and keeps the filter.
+    fn clear(&mut self) {
+        *self = Window { filter: std::mem::take(&mut self.filter), ..Window::default() };
+    }
+
     /// Index of the first name after `after`. `None` if the window does not cover that position.
     fn position(&self, after: Option<&Order>) -> Option<usize> {
         if !self.read {
@@ -131,7 +146,7 @@ impl Volume {
             window.kept = self.kept_names.claim(window.names.len(), KEPT_SHORT_MAX);
         }
         if over || window.kept.is_none() {
-            *window = Window::default();
+            window.clear();
         }
         listing
     }
@@ -146,14 +161,14 @@ impl Volume {
     ) -> VfsResult<Listing> {
         let mut after = after.map(order);
         if after.is_none() {
-            *window = Window::default();
+            window.clear();
         }
         let mut listing = Listing::default();
         loop {
             let mut at = match window.position(after.as_ref()) {
                 Some(at) => at,
                 None => {
-                    *window = self.read_window(dir, key, after.clone())?;
+                    *window = self.read_window(dir, key, after.clone(), window.filter.clone())?;
                     0
                 }
             };
@@ -170,17 +185,18 @@ impl Volume {
         }
     }
 
-    /// Reads the first names after `after`.
+    /// Reads the first names after `after` that `filter` accepts.
     fn read_window(
         &self,
         dir: BorrowedFd<'_>,
         key: FileKey,
         after: Option<Order>,
+        filter: NameFilter,
     ) -> VfsResult<Window> {
         let mut names = BTreeSet::new();
         let mut complete = true;
         each_name(dir, |name| {
-            if !is_sayable(name) || self.is_hidden(key, name) {
+            if !filter.accepts(name) || !is_sayable(name) || self.is_hidden(key, name) {
                 return;
             }
             let name = order(name);
@@ -193,7 +209,8 @@ impl Volume {
                 complete = false;
             }
         })?;
-        Ok(Window { after, names: names.into_iter().collect(), complete, read: true, kept: None })
+        let names = names.into_iter().collect();
+        Ok(Window { filter, after, names, complete, read: true, kept: None })
     }
 }
 
@@ -238,5 +255,29 @@ mod tests {
         assert_eq!(list(Some("3"), 4), (4, false, 0));
         drop((others, short));
         assert_eq!(list(Some("3"), 4), (4, false, 6));
+    }
+
+    #[test]
+    fn a_window_contains_only_the_names_of_its_filter() {
+        let scratch = Scratch::new();
+        let view = View::Now { snapshots: None };
+        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        let path = scratch.path().join("directory");
+        std::fs::create_dir(&path).unwrap();
+        for name in ["a.txt", "b.xml", "c.txt", "d.xml", "e.txt", "f.xml"] {
+            std::fs::write(path.join(name), "").unwrap();
+        }
+        let opened = std::fs::File::open(&path).unwrap();
+        let key = FileKey { volume: VolumeId(7), file: 1 };
+        let mut window = Window::default();
+        let mut list = |pattern, after| -> Vec<String> {
+            window.set_filter(NameFilter::of_pattern(pattern));
+            let listing = volume.list(opened.as_fd(), key, &mut window, after, 2).unwrap();
+            listing.entries.into_iter().map(|entry| entry.name).collect()
+        };
+        assert_eq!(list("*.txt", None), ["a.txt", "c.txt"]);
+        assert_eq!(list("*", Some("c.txt")), ["d.xml", "e.txt"]);
+        assert_eq!(list("*.xml", Some("a.txt")), ["b.xml", "d.xml"]);
+        assert_eq!(list("*.xml", Some("d.xml")), ["f.xml"]);
     }
 }
