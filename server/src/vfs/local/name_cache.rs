@@ -77,14 +77,14 @@ struct CachedDirectory {
 }
 
 impl CachedDirectories {
-    /// A cached directory. Also returns whether it is large.
-    fn get(&mut self, key: FileKey) -> Option<(Arc<Directory>, bool)> {
+    /// A cached directory, which counts as used.
+    fn get(&mut self, key: FileKey) -> Option<Arc<Directory>> {
         let known = self.directories.get_mut(&key)?;
         self.by_use.remove(&known.used);
         self.uses += 1;
         known.used = self.uses;
         self.by_use.insert(known.used, key);
-        Some((Arc::clone(&known.directory), known.size >= LARGE + DIRECTORY_SIZE))
+        Some(Arc::clone(&known.directory))
     }
 
     /// Adds a directory. If there is no room, those that were not used for the longest time are removed.
@@ -130,8 +130,7 @@ impl NameCache {
     ) -> VfsResult<Option<String>> {
         let kept = self.kept.lock().get(key);
         match kept {
-            Some((directory, true)) => directory.find(dir, asked, missing, self.pause),
-            Some((directory, false)) => directory.find(dir, asked, Missing::IsFinal, self.pause),
+            Some(directory) => directory.find(dir, asked, missing, self.pause),
             None => {
                 let (found, count) = find_by_folded_name(dir, asked)?;
                 if count <= NAMES_MAX {
@@ -147,7 +146,7 @@ impl NameCache {
     /// not noticed: the caller has to create the name, and to search again if that fails.
     pub(super) fn lacks(&self, dir: BorrowedFd<'_>, key: FileKey, asked: &str) -> VfsResult<bool> {
         let kept = self.kept.lock().get(key);
-        kept.map_or(Ok(false), |(directory, _)| directory.lacks(dir, asked, self.pause))
+        kept.map_or(Ok(false), |directory| directory.lacks(dir, asked, self.pause))
     }
 
     /// Records that a node has changed a name.
@@ -254,10 +253,11 @@ impl Directory {
             if known.ambiguous {
                 return find_by_folded_name(dir, asked).map(|(found, _)| found);
             }
+            let must_confirm = missing == Missing::IsFinal || known.spelt.len() < LARGE;
             match known.find(asked) {
                 // Another program has removed the name.
                 Some(spelt) if !is_new && !is_there(dir, &spelt)? => {}
-                None if !is_new && missing == Missing::IsFinal => {
+                None if !is_new && must_confirm => {
                     let is_as_read = known.changed == changed(dir)?;
                     if is_as_read && known.at_rest {
                         return Ok(None);

@@ -167,3 +167,19 @@ fn unreported_changes_are_found_after_a_while() {
     is_found("outside", "OUTSIDE");
     assert_eq!(large.find("outside").as_deref(), Some("OUTSIDE"));
 }
+
+#[test]
+fn a_directory_that_has_grown_large_is_not_read_for_a_reserved_name() {
+    let large = Large::new(Duration::from_secs(3600));
+    let names = || (0..LARGE).map(|number| format!("Name {number}"));
+    names().for_each(|name| large.remove(&name));
+    assert!(large.find("other").is_none() && large.find("other").is_none());
+    large.make("Early");
+    assert_eq!(large.find("early").as_deref(), Some("Early"), "a small directory is read");
+    for name in names() {
+        large.make(&name);
+        large.hear(&name, true);
+    }
+    large.make("Late");
+    assert_eq!(large.find("late"), None, "only a read of the directory would find it");
+}
