@@ -125,7 +125,11 @@ async fn note_creation(node: &Node, kind: &DutyKind) {
 /// file, for example, that cannot be moved to another file system.
 fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
     let is_rename = matches!(kind, DutyKind::Rename { .. });
-    is_rename && matches!(error, VfsError::LeavesVolume | VfsError::DirectoryNotEmpty)
+    is_rename
+        && matches!(
+            error,
+            VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
+        )
 }
 
 /// What a step does, and the path that it concerns, for logs.

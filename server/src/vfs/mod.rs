@@ -238,6 +238,17 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         self.resolve(by, root, components).await
     }
 
+    /// Resolves the path that a file is to get by [`Vfs::rename`] or [`Vfs::link`]. A name that exists only in
+    /// another spelling may be missed: those calls find it once the caller has reserved the name.
+    async fn resolve_rename_target(
+        &self,
+        by: Issuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<Resolved> {
+        self.resolve(by, root, components).await
+    }
+
     /// Called when a node of the cluster has changed a name. Must not wait.
     fn name_changed(&self, _change: &NameChange) {}
 
@@ -359,6 +370,9 @@ pub trait Vfs: Send + Sync + fmt::Debug {
 
     /// Moves `from` to `name` in `dir`. Repeats succeed: if `from` does not exist any more and the new name denotes
     /// its key, the result is [`Renamed::AlreadyThere`]. If both names denote the same file, `from` is removed.
+    ///
+    /// A new name that denotes another entry in another spelling is [`VfsError::AlreadyExists`], here and in
+    /// [`Vfs::link`]. The caller has reserved the name.
     async fn rename(
         &self,
         by: Issuer,

@@ -99,6 +99,19 @@ pub(crate) async fn rename_changes_case_alone(vfs: Arc<dyn Vfs>) {
     assert_eq!(bench.key(&bench.root, "readme").await, Some(key));
 }
 
+pub(crate) async fn a_name_that_exists_in_another_case_is_taken(vfs: Arc<dyn Vfs>) {
+    let bench = Bench::new(vfs).await;
+    let key = bench.file(&bench.root, "draft", "").await;
+    bench.file(&bench.root, "Report", "").await;
+    let from = named(&bench.root, "draft", key);
+    let mode = RenameMode::NeverReplace;
+    let renamed = bench.vfs.rename(BY, from, &bench.root, "REPORT", mode).await;
+    assert_eq!(renamed, Err(VfsError::AlreadyExists));
+    let linked = bench.vfs.link(BY, from, &bench.root, "report", mode).await;
+    assert_eq!(linked, Err(VfsError::AlreadyExists));
+    assert_eq!(bench.names(&bench.root).await, ["draft", "Report"]);
+}
+
 pub(crate) async fn directories_do_not_move_into_themselves(vfs: Arc<dyn Vfs>) {
     let bench = Bench::new(vfs).await;
     let a = bench.dir(&bench.root, "a").await;

@@ -229,6 +229,22 @@ impl Vfs for LocalVolume {
         self.resolve_path(root, components, Missing::IsReserved).await
     }
 
+    async fn resolve_rename_target(
+        &self,
+        by: Issuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<Resolved> {
+        let resolved = self.resolve_new(by, root, components).await?;
+        // Unlike `resolve_new`, a lookup asks the storage for the exact name.
+        if resolved.leaf.is_none()
+            && self.lookup(by, &resolved.parent, &resolved.name).await?.is_some()
+        {
+            return self.resolve(by, root, components).await;
+        }
+        Ok(resolved)
+    }
+
     fn name_changed(&self, change: &NameChange) {
         self.0.spellings.apply_change(change);
     }

@@ -5,12 +5,13 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use holdfast_proto::types::{FileAttributes, FileKey};
+use holdfast_proto::types::{FileAttributes, FileKey, FoldedName};
 use rustix::fs::{AtFlags, RenameFlags, Statx};
 use rustix::io::Errno;
 
 use super::create::{name_aside, take_away};
 use super::errno::on;
+use super::name_cache::Missing;
 use super::target::Target;
 use super::volume::Volume;
 use crate::vfs::byte_names::bytes_of;
@@ -79,6 +80,9 @@ impl Volume {
             let gone = rustix::fs::unlinkat(&old, &*bytes_of(&from.name), AtFlags::empty());
             return gone.map_err(on("rename")).map(|()| Renamed::Moved);
         }
+        if target.is_none() {
+            self.check_other_spellings(from, new.as_fd(), dir, name)?;
+        }
         let renamed = match (target, mode) {
             (Some(_), RenameMode::NeverReplace) if !is_there => Err(VfsError::AlreadyExists),
             (Some((found, _)), RenameMode::Replace(expected)) if found != expected => {
@@ -103,7 +107,13 @@ impl Volume {
                     .map(|()| Renamed::Moved)
             }
         }?;
-        let moved = Target::Child(new.as_fd(), name);
+        self.note_rename(new.as_fd(), name, kind);
+        Ok(renamed)
+    }
+
+    /// Updates the attributes of an object that was renamed to `name`. An error is only logged, because the rename has happened.
+    fn note_rename(&self, dir: BorrowedFd<'_>, name: &str, kind: Option<FileKind>) {
+        let moved = Target::Child(dir, name);
         let noted = match kind {
             // [MS-FSA] 2.1.5.15.12: a rename sets the ARCHIVE attribute of a file.
             Some(FileKind::File) => self.mark(&moved, FileAttributes::ARCHIVE, true),
@@ -113,7 +123,25 @@ impl Volume {
         if let Err(error) = noted {
             tracing::debug!(name, %error, "cannot update the ChangeTime of a renamed file");
         }
-        Ok(renamed)
+    }
+
+    /// Fails if the reserved `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
+    fn check_other_spellings(
+        &self,
+        from: &OwnedNamed,
+        fd: BorrowedFd<'_>,
+        dir: &DirRef,
+        name: &str,
+    ) -> VfsResult<()> {
+        let is_source = |found: &str| {
+            dir.key == from.dir.key && FoldedName::new(found) == FoldedName::new(&from.name)
+        };
+        match self.spellings.find(fd, dir.key, name, Missing::IsReserved)? {
+            Some(found) if !is_source(&found) && !self.is_hidden(dir.key, &found) => {
+                Err(VfsError::AlreadyExists)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// True if a file has these two names. False if they are spellings that the storage treats as one name.
@@ -153,7 +181,10 @@ impl Volume {
             Some((_, kind)) => kind,
         };
         let linked = match (target, mode) {
-            (None, _) => link(old.as_fd(), &from.name, new.as_fd(), name),
+            (None, _) => {
+                self.check_other_spellings(from, new.as_fd(), dir, name)?;
+                link(old.as_fd(), &from.name, new.as_fd(), name)
+            }
             (Some(_), RenameMode::NeverReplace) => Err(VfsError::AlreadyExists),
             (Some((found, _)), RenameMode::Replace(expected)) if found != expected => {
                 Err(VfsError::Replaced { expected, found: Some(found) })

@@ -1,6 +1,6 @@
 //! Operations on names. Each is one step on the state.
 
-use holdfast_proto::types::{FileAttributes, FileKey, FileTime};
+use holdfast_proto::types::{FileAttributes, FileKey, FileTime, FoldedName};
 
 use super::metadata;
 use super::state::State;
@@ -264,6 +264,8 @@ impl State {
         if let Some(target) = target {
             self.may_replace(target, mode)?;
             self.remove(new, name);
+        } else if !is_stream(name) {
+            self.check_other_spellings((old, old_name), new, name)?;
         }
         self.seen().unlink(old, old_name);
         self.seen().link(State::id(key), new, name);
@@ -303,11 +305,23 @@ impl State {
         if let Some(target) = target {
             self.may_replace(target, mode)?;
             self.remove(new, name);
+        } else if !is_stream(name) {
+            self.check_other_spellings((old, old_name), new, name)?;
         }
         self.seen().link(found, new, name);
         self.node_mut(found)?.metadata.change = at;
         self.seen().touch(new, at);
         Ok(())
+    }
+
+    /// Fails if `name` denotes an entry of `dir` in another spelling, unless that entry is `from`.
+    fn check_other_spellings(&self, from: (Id, &str), dir: Id, name: &str) -> VfsResult<()> {
+        let is_source =
+            |found: &str| dir == from.0 && FoldedName::new(found) == FoldedName::new(from.1);
+        match self.find(dir, name)? {
+            Some(found) if !is_source(&found.name) => Err(VfsError::AlreadyExists),
+            _ => Ok(()),
+        }
     }
 
     /// The folder for open files that have lost their names.

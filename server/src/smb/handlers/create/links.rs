@@ -88,9 +88,10 @@ pub async fn follow(
 }
 
 /// Resolves a path at whose end a name is about to be created. Follows links if the share is set to
-/// do so.
+/// do so. A missing name is not certain: the storage checks it again once it is reserved.
 pub async fn resolve_new_name(tree: &Tree, by: Issuer, path: &[String]) -> VfsResult<Resolved> {
-    match resolve(tree, by, path).await {
+    let parts: Vec<&str> = path.iter().map(String::as_str).collect();
+    match tree.volume.resolve_rename_target(by, &tree.root, &parts).await {
         Err(VfsError::ReparsePointInPath { .. }) if tree.settings.follow_links => {
             let followed = follow(tree, by, path, AtTheEnd::Stay).await?;
             resolve(tree, by, &followed.path).await
