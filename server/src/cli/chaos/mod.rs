@@ -9,6 +9,7 @@ mod moment;
 mod nodes;
 mod placeholders;
 mod plan;
+mod process_tree;
 mod program;
 pub(super) mod proxy;
 mod random;

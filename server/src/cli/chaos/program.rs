@@ -1,26 +1,24 @@
-//! The command under test: a process group, which ends with its round.
+//! The command under test. All its processes end with its round.
 
 use std::ffi::OsString;
-use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::host::fence::{Process, Signal};
+use super::process_tree::ProcessTree;
+use crate::host::fence::Process;
 
 /// Bytes at the end of the output that are kept.
 const OUTPUT_MAX: usize = 16 << 10;
-/// How long processes may take to end after SIGTERM.
-const TERMINATE_WAIT: Duration = Duration::from_millis(500);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long the output is read after the command has ended.
+const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(10);
 
 /// How a command ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,24 +82,22 @@ pub async fn run(
         .envs(environment)
         .stdin(Stdio::null())
         .stdout(writer.try_clone()?)
-        .stderr(writer)
-        // Ctrl-C reaches this program alone, which then ends the command and the cluster.
-        .process_group(0);
-    let mut group = Group { first: command.spawn()?, is_over: false };
+        .stderr(writer);
+    let mut tree = ProcessTree::spawn(&mut command)?;
     // Closes this program's ends of the pipe.
     drop(command);
-    let process = Process::of_child(group.first.id())?;
+    let process = Process::of_child(tree.root.id())?;
     let mut reader = Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let mut output = Vec::new();
     let is_in_time = tokio::select! {
         () = keep_end(&mut reader, &mut output) => unreachable!("reads without end"),
         ended = timeout(limit, process.exited()) => ended.is_ok(),
     };
-    let left_behind = group.members().len();
-    group.end(&process).await;
+    let left_behind = tree.members().len();
+    tree.end(&process).await;
     // What was printed last is still in the pipe.
-    let _ = timeout(POLL_INTERVAL, keep_end(&mut reader, &mut output)).await;
-    let end = match group.first.try_wait()? {
+    let _ = timeout(LAST_OUTPUT_WAIT, keep_end(&mut reader, &mut output)).await;
+    let end = match tree.root.try_wait()? {
         Some(status) if is_in_time => End::Exited(status),
         _ => End::TimedOut(limit),
     };
@@ -123,65 +119,6 @@ async fn keep_end(reader: &mut Receiver, output: &mut Vec<u8>) {
             // Every process has closed the pipe.
             _ => std::future::pending().await,
         }
-    }
-}
-
-/// The processes of a command. They are killed when this is dropped.
-struct Group {
-    /// The process that was started. As long as nobody has waited for it, its id names the group.
-    first: Child,
-    is_over: bool,
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if !self.is_over {
-            self.send(Signal::KILL);
-            let _ = self.first.wait();
-        }
-    }
-}
-
-impl Group {
-    /// Sends a signal to all processes of the group. If there are none, nothing has to be done.
-    fn send(&self, signal: Signal) {
-        if let Some(group) = i32::try_from(self.first.id()).ok().and_then(Pid::from_raw) {
-            let _ = kill_process_group(group, signal);
-        }
-    }
-
-    /// Ends all processes by SIGTERM, and those that remain by SIGKILL. `first` is the process that was started.
-    async fn end(&mut self, first: &Process) {
-        self.send(Signal::TERM);
-        let ended = async {
-            while !self.members().is_empty() {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        if timeout(TERMINATE_WAIT, ended).await.is_err() {
-            self.send(Signal::KILL);
-        }
-        // A process that hangs in the kernel is not waited for any longer.
-        let _ = timeout(TERMINATE_WAIT, first.exited()).await;
-        self.is_over = true;
-    }
-
-    /// Processes of the group that run.
-    fn members(&self) -> Vec<u32> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-        pids.filter(|pid| self.runs(*pid).unwrap_or(false)).collect()
-    }
-
-    /// True if the process runs and belongs to the group. None if it is gone.
-    fn runs(&self, pid: u32) -> Option<bool> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // State, parent and group follow the name, which is in parentheses and may contain anything.
-        let (_, rest) = stat.rsplit_once(')')?;
-        let mut fields = rest.split_ascii_whitespace();
-        let state = fields.next()?;
-        let group: u32 = fields.nth(1)?.parse().ok()?;
-        Some(group == self.first.id() && !matches!(state, "Z" | "X"))
     }
 }
 
@@ -212,12 +149,33 @@ mod tests {
         assert_eq!(outcome.end, End::TimedOut(Duration::from_millis(100)));
     }
 
+    /// Asserts that the process whose id the command has printed does not run any more.
+    fn assert_ended(outcome: &Outcome) {
+        let pid: u32 = outcome.output.trim().parse().unwrap();
+        let command_line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
+        assert!(!command_line.is_ok_and(|line| line.contains("sleep")), "{pid} still runs");
+    }
+
     #[tokio::test]
     async fn children_that_are_left_behind_are_ended() {
         let outcome = shell("sleep 61 & echo $!", Duration::from_secs(20)).await;
         assert_eq!((outcome.end.is_success(), outcome.left_behind), (true, 1));
-        let pid: u32 = outcome.output.trim().parse().unwrap();
-        let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline"));
-        assert!(!command_line.is_ok_and(|line| line.contains("sleep")), "{pid} still runs");
+        assert_ended(&outcome);
+    }
+
+    #[tokio::test]
+    async fn children_in_a_session_of_their_own_are_ended() {
+        for daemon in [
+            "echo $$; exec sleep 62 >&-",
+            "trap \"\" TERM; echo $$; exec sleep 63 >&-",
+            // This child has no environment, but a parent that is found.
+            "env -i sh -c \"echo \\$\\$; exec sleep 64 >&-\" & exec >&-; wait",
+        ] {
+            // The substitution ends when the daemon has closed its output, after it has left the session.
+            let script = format!("echo $(setsid sh -c '{daemon}' &)");
+            let outcome = shell(&script, Duration::from_secs(20)).await;
+            assert!(outcome.end.is_success(), "{daemon}: {outcome:?}");
+            assert_ended(&outcome);
+        }
     }
 }
