@@ -68,7 +68,33 @@ pub fn failovers(entries: &[Entry]) -> Vec<&[Entry]> {
     begins.iter().zip(ends).map(|(begin, end)| &entries[*begin..end]).collect()
 }
 
-/// Fault, noticed, fenced, taken over, first write: what of it happened, in its order.
+/// What is known of the takeover after one fault. A client may connect to another node at once,
+/// but its opens can move there only when the lost node is fenced.
+#[derive(Default)]
+struct Takeover {
+    fenced: Option<NodeId>,
+    /// The node of the client's latest connection.
+    connected: Option<NodeId>,
+    is_reported: bool,
+}
+
+impl Takeover {
+    /// Records an event. Returns the node that takes over if the event completes the takeover.
+    fn record(&mut self, event: Event) -> Option<NodeId> {
+        match event {
+            Event::Struck { .. } => *self = Takeover::default(),
+            Event::Fenced { node, .. } => self.fenced = Some(node),
+            Event::Connected { node } => self.connected = Some(node),
+            _ => {}
+        }
+        let fenced = self.fenced?;
+        let successor = self.connected.filter(|node| *node != fenced && !self.is_reported)?;
+        self.is_reported = true;
+        Some(successor)
+    }
+}
+
+/// Fault, noticed, reconnected, fenced, taken over, first write: what of it happened, in its order.
 pub fn steps(events: &[Entry]) -> Vec<Step> {
     let is_begin = |entry: &Entry| {
         matches!(entry.event, Event::Struck { .. } | Event::NodeEnded { .. } | Event::Missed { .. })
@@ -77,39 +103,53 @@ pub fn steps(events: &[Entry]) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     // A client may connect many times, but only the first time after a fault tells something.
     let mut told = Vec::new();
+    let mut takeover = Takeover::default();
     for entry in &events[begin..] {
         if matches!(entry.event, Event::Struck { .. }) {
             told.clear();
         }
+        let after = entry.at - events[begin].at;
+        let successor = takeover.record(entry.event);
         let is_once = matches!(
             entry.event,
             Event::Disconnected | Event::Connected { .. } | Event::Served | Event::Written
         );
-        if is_once && told.contains(&discriminant(&entry.event)) {
-            continue;
-        }
+        let is_repeated = is_once && told.contains(&discriminant(&entry.event));
         told.push(discriminant(&entry.event));
-        let (name, what) = match entry.event {
-            Event::Struck { fault, moment, node } => ("Fault", fault_text(fault, moment, node)),
-            Event::Disconnected => ("Noticed", "the client lost its connection".to_owned()),
-            Event::Missed { node, by } => {
-                ("Noticed", format!("node {} does not reach node {}", by.0, node.0))
-            }
-            Event::Connected { node } => {
-                ("Taken over", format!("the client is connected to node {}", node.0))
-            }
-            Event::Fenced { node, by } => (
-                "Fenced",
-                format!("node {} has the proof that node {} can do nothing any more", by.0, node.0),
-            ),
-            Event::NodeEnded { node } => ("Ended", format!("the process of node {}", node.0)),
-            Event::NodeBack { node } => ("Back", format!("node {} serves again", node.0)),
-            Event::Served => ("Served", "first request answered".to_owned()),
-            Event::Written => ("First write", "data is stored again".to_owned()),
-        };
-        steps.push(Step { after: entry.at - events[begin].at, name, what });
+        // A connection that completes the takeover is one step, not two.
+        let is_takeover = successor.is_some() && matches!(entry.event, Event::Connected { .. });
+        if !is_repeated && !is_takeover {
+            let (name, what) = describe(entry.event);
+            steps.push(Step { after, name, what });
+        }
+        if let Some(node) = successor {
+            let what = format!("the client continues on node {}", node.0);
+            steps.push(Step { after, name: "Taken over", what });
+        }
     }
     steps
+}
+
+/// The name of the step for an event, and what happened in it.
+fn describe(event: Event) -> (&'static str, String) {
+    match event {
+        Event::Struck { fault, moment, node } => ("Fault", fault_text(fault, moment, node)),
+        Event::Disconnected => ("Noticed", "the client lost its connection".to_owned()),
+        Event::Missed { node, by } => {
+            ("Noticed", format!("node {} does not reach node {}", by.0, node.0))
+        }
+        Event::Connected { node } => {
+            ("Reconnected", format!("the client is connected to node {}", node.0))
+        }
+        Event::Fenced { node, by } => (
+            "Fenced",
+            format!("node {} has the proof that node {} can do nothing any more", by.0, node.0),
+        ),
+        Event::NodeEnded { node } => ("Ended", format!("the process of node {}", node.0)),
+        Event::NodeBack { node } => ("Back", format!("node {} serves again", node.0)),
+        Event::Served => ("Served", "first request answered".to_owned()),
+        Event::Written => ("First write", "data is stored again".to_owned()),
+    }
 }
 
 fn fault_text(fault: Fault, moment: Option<super::moment::Moment>, node: NodeId) -> String {
@@ -203,6 +243,23 @@ mod tests {
         let (lost, connected) = (Event::Disconnected, Event::Connected { node });
         let events = [lost, struck, lost, connected, lost, connected, Event::Served, struck, lost];
         let names: Vec<&str> = steps(&entries(&events)).iter().map(|step| step.name).collect();
-        assert_eq!(names, ["Fault", "Noticed", "Taken over", "Served", "Fault", "Noticed"]);
+        assert_eq!(names, ["Fault", "Noticed", "Reconnected", "Served", "Fault", "Noticed"]);
+    }
+
+    #[test]
+    fn a_takeover_never_precedes_the_fence() {
+        let struck = Event::Struck { fault: Fault::Freeze, moment: None, node: NodeId(1) };
+        let fenced = Event::Fenced { node: NodeId(1), by: NodeId(3) };
+        let connected = |node| Event::Connected { node: NodeId(node) };
+        let names = |events: &[Event]| -> Vec<&str> {
+            steps(&entries(events)).iter().map(|step| step.name).collect()
+        };
+        let early = ["Fault", "Reconnected", "Fenced", "Taken over"];
+        assert_eq!(names(&[struck, connected(2)]), early[..2]);
+        assert_eq!(names(&[struck, connected(2), fenced, connected(2)]), early);
+        // The kernel accepts connections for a frozen node.
+        assert_eq!(names(&[struck, connected(1), fenced]), early[..3]);
+        assert_eq!(names(&[struck, connected(1), fenced, connected(2)]), early);
+        assert_eq!(names(&[struck, fenced, connected(2)]), ["Fault", "Fenced", "Taken over"]);
     }
 }
