@@ -119,6 +119,19 @@ async fn a_client_uses_one_dialect_at_a_time() {
     old.hang_up().await;
 }
 
+/// [MS-SMB2] 3.3.5.5.3: the dialect is verified before PreviousSessionId is acted on.
+#[tokio::test]
+async fn a_logon_with_another_dialect_does_not_replace_the_previous_session() {
+    let (node, _) = node();
+    let mut first = WireClient::logged_on(&node).await;
+    let mut second = WireClient::connect(&node);
+    second.dialects = vec![Dialect::SMB_3_0_2];
+    second.negotiate().await;
+    let status = second.log_on(USER, PASSWORD, first.session).await;
+    assert_eq!(status, NtStatus::USER_SESSION_DELETED);
+    assert_eq!(first.tree_connect("data").await, NtStatus::SUCCESS);
+}
+
 /// [MS-SMB2] 3.3.5.3.2.
 #[tokio::test]
 async fn the_old_protocols_negotiate_may_end_with_2_0_2() {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::SessionRecord;
@@ -34,6 +35,20 @@ fn is_of(session: &SessionRecord, user: &LoggedOnUser) -> bool {
     }
 }
 
+/// A client uses one dialect on all its connections. `LogOn` checks that, too, but would not see the previous session
+/// any more.
+fn check_dialect(context: &ConnectionContext) -> Result<(), Failure> {
+    let connection = &context.connection;
+    let Some(negotiated) = connection.negotiated() else { return Ok(()) };
+    let in_use = context.node.cluster.state().client_dialect(negotiated.client_guid);
+    if in_use.is_none_or(|dialect| dialect == negotiated.dialect.0) {
+        return Ok(());
+    }
+    info!(peer = %connection.peer, client = %negotiated.client_guid, dialect = %negotiated.dialect,
+        "logon refused: the client has a session with another dialect");
+    Err(Refusal::OtherDialect.into())
+}
+
 /// Ends the session `previous`, on whichever node it is, if it belongs to the same user. The
 /// session of another user is ignored, and so is the new session's own id.
 pub(super) async fn replace(
@@ -50,6 +65,7 @@ pub(super) async fn replace(
     if !planted::is(PlantedBug::PreviousSessionOverlooked) {
         node.cluster.read_index().await?;
     }
+    check_dialect(context)?;
     let begun = node.clock.boot();
     // Time of the last answer.
     let mut heard = begun;
