@@ -18,6 +18,8 @@ pub struct Error {
     /// Error code of Kerberos; 0 if the reason is another one.
     pub code: u32,
     message: String,
+    /// The KRB-ERROR for a client that expects a response. Empty if there is none.
+    pub token: Vec<u8>,
 }
 
 /// KRB5KRB_AP_ERR_SKEW: the clocks of client and server differ too much.
@@ -26,9 +28,15 @@ pub const CLOCK_SKEW: u32 = 0x96C7_3A25;
 /// KRB5KRB_AP_ERR_BADKEYVER: the keytab has other versions of the key.
 pub const UNKNOWN_VERSION: u32 = 0x96C7_3A2C;
 
+/// KRB5KRB_AP_ERR_NOT_US: no key fits, and the keytab does not have the ticket's name for the service.
+const UNKNOWN_SERVICE: u32 = 0x96C7_3A23;
+
+/// KRB5KRB_AP_ERR_TKT_EXPIRED and KRB5KRB_AP_ERR_TKT_NYV.
+const OUTSIDE_LIFETIME: [u32; 2] = [0x96C7_3A20, 0x96C7_3A21];
+
 impl Error {
     pub(crate) fn without_status(message: &str) -> Error {
-        Error { code: 0, message: message.to_owned() }
+        Error { code: 0, message: message.to_owned(), token: Vec::new() }
     }
 
     /// Describes a status. The text of the mechanism is more precise than that of GSSAPI, but may be missing.
@@ -37,7 +45,11 @@ impl Error {
         let message = kerberos.and_then(|minor| text(functions, minor, MECHANISM_STATUS));
         let message = message.or_else(|| text(functions, major, crate::functions::GSS_STATUS));
         let message = message.unwrap_or_else(|| format!("error {major:#x}, {minor:#x}"));
-        Error { code: minor, message }
+        Error { code: minor, message, token: Vec::new() }
+    }
+
+    pub(crate) fn with_token(self, token: Vec<u8>) -> Error {
+        Error { token, ..self }
     }
 
     /// True if the clocks of client and server differ too much.
@@ -45,9 +57,15 @@ impl Error {
         self.code == CLOCK_SKEW
     }
 
-    /// True if the keytab has keys of the ticket's service, but not the version that the ticket needs.
-    pub fn is_unknown_version(&self) -> bool {
-        self.code == UNKNOWN_VERSION
+    /// True if the ticket is genuine, but has expired or is not valid yet.
+    pub fn is_outside_lifetime(&self) -> bool {
+        OUTSIDE_LIFETIME.contains(&self.code)
+    }
+
+    /// True if a newer keytab may have the key of the ticket. The library reports a missing version only for names that
+    /// are spelt as in the keytab.
+    pub fn is_key_missing(&self) -> bool {
+        [UNKNOWN_VERSION, UNKNOWN_SERVICE].contains(&self.code)
     }
 }
 

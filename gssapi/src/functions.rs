@@ -6,6 +6,7 @@ use std::fmt;
 use libloading::Library;
 
 use crate::LoadError;
+use crate::inspection::{Authenticator, Data, Ticket};
 
 /// File name of the library on every Linux distribution.
 const FILE: &str = "libgssapi_krb5.so.2";
@@ -142,12 +143,22 @@ pub(crate) struct CredStore {
     pub(crate) elements: *const CredStoreElement,
 }
 
+/// The result of a function: a status, unless its declaration names another type.
+macro_rules! result {
+    () => {
+        u32
+    };
+    ($type:ty) => {
+        $type
+    };
+}
+
 /// Declares the functions, and how they are found in the library.
 macro_rules! functions {
-    ($($(#[$doc:meta])* $field:ident = $symbol:literal: fn($($argument:ty),* $(,)?);)*) => {
+    ($($(#[$doc:meta])* $field:ident = $symbol:literal: fn($($argument:ty),* $(,)?) $(-> $result:ty)?;)*) => {
         /// The functions of the library.
         pub(crate) struct Functions {
-            $($(#[$doc])* pub(crate) $field: unsafe extern "C" fn($($argument),*) -> u32,)*
+            $($(#[$doc])* pub(crate) $field: unsafe extern "C" fn($($argument),*) -> result!($($result)?),)*
             /// Keeps the functions loaded.
             _library: Library,
         }
@@ -204,6 +215,22 @@ functions! {
     release_name = b"gss_release_name\0": fn(*mut u32, *mut Handle);
     release_buffer = b"gss_release_buffer\0": fn(*mut u32, *mut Buffer);
     release_buffer_set = b"gss_release_buffer_set\0": fn(*mut u32, *mut *mut BufferSet);
+    // Functions of libkrb5, which the loader finds because the GSSAPI library depends on it.
+    init_context = b"krb5_init_context\0": fn(*mut Handle);
+    kt_resolve = b"krb5_kt_resolve\0": fn(Handle, *const c_char, *mut Handle);
+    auth_con_init = b"krb5_auth_con_init\0": fn(Handle, *mut Handle);
+    auth_con_setflags = b"krb5_auth_con_setflags\0": fn(Handle, Handle, i32);
+    rd_req = b"krb5_rd_req\0": fn(
+        Handle, *mut Handle, *const Data, Handle, Handle, *mut i32, *mut *mut Ticket,
+    );
+    auth_con_getauthenticator = b"krb5_auth_con_getauthenticator\0": fn(
+        Handle, Handle, *mut *mut Authenticator,
+    );
+    free_authenticator = b"krb5_free_authenticator\0": fn(Handle, *mut Authenticator) -> ();
+    free_ticket = b"krb5_free_ticket\0": fn(Handle, *mut Ticket) -> ();
+    auth_con_free = b"krb5_auth_con_free\0": fn(Handle, Handle);
+    kt_close = b"krb5_kt_close\0": fn(Handle, Handle);
+    free_context = b"krb5_free_context\0": fn(Handle) -> ();
 }
 
 impl fmt::Debug for Functions {

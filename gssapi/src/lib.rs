@@ -6,6 +6,7 @@
 
 mod error;
 mod functions;
+mod inspection;
 mod owned;
 
 use std::ffi::CString;
@@ -24,6 +25,7 @@ use functions::{
     Buffer, COMPLETE, CONTINUE_NEEDED, CredStore, CredStoreElement, ERRORS, Functions, INDEFINITE,
     KERBEROS, LUCID_CONTEXT, LucidContext, MessagePart, OidSet, SESSION_KEY,
 };
+pub use inspection::Inspection;
 use owned::{Context, Credentials, Name, OwnedBuffer, OwnedBufferSet, call};
 
 /// First byte of a KRB_AP_REQ (RFC 4120 5.5.1).
@@ -44,6 +46,7 @@ impl Library {
 #[derive(Debug)]
 pub struct Acceptor {
     credentials: Credentials,
+    keytab: CString,
 }
 
 /// A ticket that was verified. `Debug` never shows the key.
@@ -88,7 +91,7 @@ impl Acceptor {
     pub fn new(library: &Library, keytab: &Path) -> Result<Acceptor, Error> {
         let path = CString::new(keytab.as_os_str().as_bytes())
             .map_err(|_| Error::without_status("the path of the keytab contains a null"))?;
-        // A replay cache protects one host only, and the server demands signatures with the session key instead.
+        // The library's replay cache protects one host only. The caller keeps one, with the help of `inspect`.
         let elements = [
             CredStoreElement { key: c"keytab".as_ptr(), value: path.as_ptr() },
             CredStoreElement { key: c"rcache".as_ptr(), value: c"none:".as_ptr() },
@@ -114,12 +117,17 @@ impl Acceptor {
                 )
             }
         })?;
-        Ok(Acceptor { credentials: Credentials::new(functions, handle) })
+        Ok(Acceptor { credentials: Credentials::new(functions, handle), keytab: path })
     }
 
     /// Verifies the first token of a client.
     pub fn begin(&self, token: &[u8]) -> Result<Step, Error> {
         self.step(Context::new(self.credentials.functions()), token)
+    }
+
+    /// Returns the content of the AP-REQ in a token that [`Acceptor::begin`] has accepted.
+    pub fn inspect(&self, ap_request: &[u8]) -> Result<Inspection, Error> {
+        inspection::inspect(self.credentials.functions(), &self.keytab, ap_request)
     }
 
     /// Verifies the next token of a client.
@@ -149,7 +157,8 @@ impl Acceptor {
                     null_mut(),
                 )
             }
-        })?;
+        })
+        .map_err(|error| error.with_token(reply.to_vec()))?;
         if status & CONTINUE_NEEDED != 0 {
             // Only tokens of this style have no header. For others, the library has an error to report.
             return match token.first() {

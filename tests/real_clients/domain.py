@@ -139,7 +139,7 @@ def missing_key(member):
 def witness(member):
     """The witness service takes tickets, too. Its calls are signed or encrypted."""
     cluster, tickets = member.cluster, member.kdc.ticket("test")
-    for protection in "sign", "seal":
+    for protection in "sign", "seal", "sign,krb5", "seal,krb5":
         binding = f"{WITNESS_PORT},{protection},target_hostname={SERVER},target_principal=cifs/{SERVER}"
         told = run(
             "smbtorture", f"ncacn_ip_tcp:{cluster.address(1)}[{binding}]", "--use-kerberos=required", "-s", "/dev/null",

@@ -1,6 +1,7 @@
-//! The server's side of one authentication: SPNEGO around Kerberos or NTLM, or NTLM alone
+//! The server's side of one authentication: Kerberos or NTLM, with or without SPNEGO
 //! ([MS-SMB2] 3.3.5.5.3, [MS-SPNG] 3.3.5, [MS-NLMP] 3.2.5.1).
 
+use holdfast_proto::auth::kerberos_token;
 use holdfast_proto::auth::ntlmssp::{
     Authenticate, AvId, AvPairs, Challenge, Negotiate, ResponseKind, Version, challenge_flags,
 };
@@ -51,6 +52,26 @@ pub enum AuthError {
     Domain(#[from] DomainRefusal),
     #[error("NTLM is switched off in this cluster")]
     NtlmOff,
+    #[error("the cluster has no user of this name")]
+    UnknownUser,
+    #[error("the user is disabled")]
+    DisabledUser,
+    #[error(
+        "NTLM is switched off for users of the domain: connect by a name of the cluster's account, or see `holdfast domain set --ntlm`"
+    )]
+    DomainNtlmOff,
+    #[error(
+        "the password is not that of the cluster's user of this name, and NTLM is switched off for users of the domain"
+    )]
+    WrongPasswordOrDomainNtlmOff,
+    #[error("the Kerberos token is a replay: it was accepted before")]
+    Replayed,
+    #[error(
+        "the Kerberos token is older than the replay cache reaches back: compare the clocks of the nodes"
+    )]
+    OlderThanReplayCache,
+    #[error("the Kerberos replay cache is full: too many logons in the last minutes")]
+    ReplayCacheFull,
 }
 
 /// Reason why the user of a valid ticket, or a user whom a domain controller would have to verify, cannot log on.
@@ -85,8 +106,23 @@ impl AuthError {
             | AuthError::Ticket(_)
             | AuthError::Domain(_)
             | AuthError::NtlmOff
+            | AuthError::UnknownUser
+            | AuthError::DisabledUser
+            | AuthError::DomainNtlmOff
+            | AuthError::WrongPasswordOrDomainNtlmOff
+            | AuthError::Replayed
+            | AuthError::OlderThanReplayCache
+            | AuthError::ReplayCacheFull
             | AuthError::MechListMic => false,
         }
+    }
+
+    /// True if the replay cache has refused a valid token. Its sender need not be the owner of a session that it names.
+    pub fn is_of_replay_cache(&self) -> bool {
+        matches!(
+            self,
+            AuthError::Replayed | AuthError::OlderThanReplayCache | AuthError::ReplayCacheFull
+        )
     }
 }
 
@@ -95,6 +131,8 @@ impl AuthError {
 pub enum Step {
     /// Send this token, and wait for the client's next one.
     Continue(Vec<u8>),
+    /// The ticket was refused for this reason. Send this token, with which the client can try again.
+    Retry(AuthError, Vec<u8>),
     /// The client claims to be a user. The caller must find the hash of the password and verify the claim.
     Claim(Claim),
     /// The client logs on anonymously. This is the last token, if the caller accepts that.
@@ -144,6 +182,8 @@ pub struct Acceptor {
     rounds: u32,
     envelope: Envelope,
     stage: Stage,
+    /// The signature of the list of mechanisms that came with the ticket.
+    early_mic: Option<Vec<u8>>,
 }
 
 /// The format in which the messages of the mechanism are sent.
@@ -152,7 +192,8 @@ enum Envelope {
     /// No token was received yet.
     #[default]
     Unknown,
-    Raw,
+    RawNtlm,
+    RawKerberos,
     Spnego {
         /// The client's list of mechanisms, which mechListMIC signs.
         mech_types: Vec<u8>,
@@ -169,12 +210,21 @@ enum Stage {
     #[default]
     Start,
     Challenged(Challenged),
-    /// The ticket is valid, and the client still has to sign the list of mechanisms.
+    /// The client has got an error token. It may send another ticket, or begin a new authentication.
+    Refused,
+    /// The ticket is valid, and the server has signed. The client still has to sign the list of mechanisms.
     Unsigned(Box<Ticket>),
     /// The client has to answer a token of Kerberos.
     Unfinished(Box<dyn UnfinishedTicket>),
     /// The claim or the ticket was returned to the caller.
     Over,
+}
+
+/// What a token has inside its envelope.
+struct Content<'a> {
+    /// The message of the chosen mechanism.
+    message: Option<&'a [u8]>,
+    list_mic: Option<&'a [u8]>,
 }
 
 impl Acceptor {
@@ -188,52 +238,34 @@ impl Acceptor {
         server_challenge: [u8; 8],
         now: FileTime,
     ) -> Result<Step, AuthError> {
+        if matches!(self.stage, Stage::Refused) {
+            match spnego::decode(token) {
+                Ok(Token::Resp(_)) => self.stage = Stage::Start,
+                _ => *self = Acceptor::default(),
+            }
+        }
         self.rounds += 1;
         if self.rounds > limits::LOGON_ROUNDS_MAX {
             return Err(AuthError::TooManyRounds);
         }
-        let mut list_mic = None;
-        let message = match (spnego::decode(token)?, &mut self.envelope) {
-            (Token::RawNtlm(_), Envelope::Unknown) if !offer.ntlm => {
-                return Err(AuthError::NtlmOff);
-            }
-            (Token::RawNtlm(message), envelope @ Envelope::Unknown) => {
-                *envelope = Envelope::Raw;
-                Some(message)
-            }
-            (Token::RawNtlm(message), Envelope::Raw) => Some(message),
-            (Token::Init(init), envelope @ Envelope::Unknown) => {
-                let (position, mechanism) = choose(offer, &init)?;
-                let mech_types = init.mech_types_der.to_vec();
-                let mic_needed = position > 0;
-                *envelope = Envelope::Spnego { mech_types, mechanism, mic_needed, told: false };
-                init.mech_token.filter(|_| !mic_needed)
-            }
-            // Some clients send the bare message in the second round.
-            (Token::RawNtlm(message), Envelope::Spnego { mechanism: Mechanism::NTLMSSP, .. }) => {
-                Some(message)
-            }
-            (Token::Resp(resp), Envelope::Spnego { .. }) => {
-                list_mic = resp.mech_list_mic.map(<[u8]>::to_vec);
-                match &self.stage {
-                    Stage::Unsigned(_) => None,
-                    _ => Some(resp.response_token.ok_or(AuthError::OutOfOrder)?),
-                }
-            }
-            (Token::RawNtlm(_) | Token::Init(_) | Token::Resp(_), _) => {
-                return Err(AuthError::OutOfOrder);
-            }
-        };
+        let Content { message, list_mic } = self.unwrap_token(token, offer)?;
+        let list_mic = list_mic.filter(|mic| !mic.is_empty()).map(<[u8]>::to_vec);
         match (message, std::mem::replace(&mut self.stage, Stage::Over)) {
+            (Some(message), Stage::Start) if self.uses_kerberos() => {
+                let mic_length = list_mic.as_ref().map_or(0, Vec::len);
+                if message.len() > limits::KERBEROS_TOKEN_MAX
+                    || mic_length > limits::FIRST_TOKEN_MAX
+                {
+                    return Err(AuthError::TooLong);
+                }
+                self.early_mic = list_mic;
+                Ok(Step::Ticket(message.to_vec()))
+            }
+            // There is no key yet with which the client could have signed.
+            (_, Stage::Start) if list_mic.is_some() => Err(AuthError::MechListMic),
             (None, Stage::Start) => {
                 self.stage = Stage::Start;
                 Ok(Step::Continue(self.wrap(None)))
-            }
-            (Some(message), Stage::Start) if self.uses_kerberos() => {
-                match message.len() > limits::KERBEROS_TOKEN_MAX {
-                    true => Err(AuthError::TooLong),
-                    false => Ok(Step::Ticket(message.to_vec())),
-                }
             }
             (Some(message), Stage::Start) => {
                 let challenged = challenge(message, names, server_challenge, now)?;
@@ -242,36 +274,89 @@ impl Acceptor {
                 Ok(Step::Continue(token))
             }
             (Some(message), Stage::Challenged(messages)) => self.claim(message, messages, list_mic),
-            (None, Stage::Unsigned(ticket)) => self.check_signature(ticket, list_mic),
+            (None, Stage::Unsigned(mut ticket)) => {
+                self.verify_list(&mut ticket, list_mic.as_deref())?;
+                Ok(Step::Proven(ticket, self.last_without_key()))
+            }
             (Some(message), Stage::Unfinished(rest)) => {
-                self.finish(rest.finish(message)?, list_mic)
+                let ticket = Box::new(rest.finish(message)?);
+                let list_mic = list_mic.or(self.early_mic.take());
+                self.finish(ticket, &[], list_mic)
             }
             (None, Stage::Challenged(_) | Stage::Unfinished(_))
             | (Some(_), Stage::Unsigned(_))
-            | (_, Stage::Over) => Err(AuthError::OutOfOrder),
+            | (_, Stage::Refused | Stage::Over) => Err(AuthError::OutOfOrder),
+        }
+    }
+
+    /// Takes a token out of its envelope. The first token decides on envelope and mechanism.
+    fn unwrap_token<'a>(
+        &mut self,
+        token: &'a [u8],
+        offer: Offer,
+    ) -> Result<Content<'a>, AuthError> {
+        let bare = |message| Content { message: Some(message), list_mic: None };
+        if matches!(self.envelope, Envelope::Unknown) && kerberos_token::ap_request(token).is_ok() {
+            if !offer.kerberos {
+                return Err(AuthError::NoMechanism);
+            }
+            self.envelope = Envelope::RawKerberos;
+        }
+        if matches!(self.envelope, Envelope::RawKerberos) {
+            return Ok(bare(token));
+        }
+        match (spnego::decode(token)?, &mut self.envelope) {
+            (Token::RawNtlm(_), Envelope::Unknown) if !offer.ntlm => Err(AuthError::NtlmOff),
+            (Token::RawNtlm(message), envelope @ Envelope::Unknown) => {
+                *envelope = Envelope::RawNtlm;
+                Ok(bare(message))
+            }
+            // Some clients of SPNEGO send the bare message in the second round.
+            (
+                Token::RawNtlm(message),
+                Envelope::RawNtlm | Envelope::Spnego { mechanism: Mechanism::NTLMSSP, .. },
+            ) => Ok(bare(message)),
+            (Token::Init(init), envelope @ Envelope::Unknown) => {
+                let (position, mechanism) = choose(offer, &init)?;
+                let mech_types = init.mech_types_der.to_vec();
+                let mic_needed = position > 0;
+                *envelope = Envelope::Spnego { mech_types, mechanism, mic_needed, told: false };
+                // Token and signature belong to the client's first choice.
+                Ok(Content {
+                    message: init.mech_token.filter(|_| !mic_needed),
+                    list_mic: init.mech_list_mic.filter(|_| !mic_needed),
+                })
+            }
+            (Token::Resp(resp), Envelope::Spnego { .. }) => {
+                let message = match &self.stage {
+                    Stage::Unsigned(_) => None,
+                    _ => Some(resp.response_token.ok_or(AuthError::OutOfOrder)?),
+                };
+                Ok(Content { message, list_mic: resp.mech_list_mic })
+            }
+            (Token::RawNtlm(_) | Token::Init(_) | Token::Resp(_), _) => Err(AuthError::OutOfOrder),
         }
     }
 
     /// Continues after [`Step::Ticket`], once the ticket was verified.
-    pub fn take_ticket(&mut self, ticket: Ticket) -> Step {
-        let ticket = Box::new(ticket);
-        let Envelope::Spnego { mechanism, mic_needed, told, .. } = &self.envelope else {
-            let token = ticket.reply.clone();
-            return Step::Proven(ticket, token);
-        };
-        if *mic_needed {
-            let token = self.wrap(Some(&ticket.reply));
-            self.stage = Stage::Unsigned(ticket);
-            return Step::Continue(token);
+    pub fn take_ticket(&mut self, ticket: Ticket) -> Result<Step, AuthError> {
+        let mut ticket = Box::new(ticket);
+        let reply = ticket.reply.clone();
+        let list_mic = self.early_mic.take();
+        if list_mic.is_some() || !self.needs_mic() {
+            return self.finish(ticket, &reply, list_mic);
         }
-        let token = NegTokenResp {
-            state: Some(NegState::AcceptCompleted),
-            mechanism: (!told).then_some(*mechanism),
-            response_token: Some(&ticket.reply),
-            mech_list_mic: None,
-        }
-        .encode();
-        Step::Proven(ticket, token)
+        // RFC 4178 5: whoever sends the last token of the mechanism sends its signature with it.
+        let own_mic = self.sign_list(&mut ticket)?;
+        let token = self.response(NegState::AcceptIncomplete, &reply, Some(&own_mic));
+        self.stage = Stage::Unsigned(ticket);
+        Ok(Step::Continue(token))
+    }
+
+    /// Continues after [`Step::Ticket`], if the client can try again with this error token.
+    pub fn take_error(&mut self, error: TicketError, error_token: &[u8]) -> Step {
+        self.stage = Stage::Refused;
+        Step::Retry(error.into(), self.wrap(Some(error_token)))
     }
 
     /// Continues after [`Step::Ticket`], if the client has to answer a token first.
@@ -281,68 +366,87 @@ impl Acceptor {
         Step::Continue(token)
     }
 
-    /// Ends an exchange with two tokens of the client. The last one may come with a signature of the list.
-    fn finish(&self, ticket: Ticket, list_mic: Option<Vec<u8>>) -> Result<Step, AuthError> {
-        let ticket = Box::new(ticket);
-        let is_needed = matches!(self.envelope, Envelope::Spnego { mic_needed: true, .. });
-        if is_needed || list_mic.is_some() {
-            return self.check_signature(ticket, list_mic);
+    /// Ends an exchange with Kerberos. If the client has signed the list of mechanisms, the server does so, too.
+    fn finish(
+        &mut self,
+        mut ticket: Box<Ticket>,
+        reply: &[u8],
+        list_mic: Option<Vec<u8>>,
+    ) -> Result<Step, AuthError> {
+        let mut own_mic = None;
+        if list_mic.is_some() || self.needs_mic() {
+            self.verify_list(&mut ticket, list_mic.as_deref())?;
+            own_mic = Some(self.sign_list(&mut ticket)?);
         }
-        Ok(Step::Proven(ticket, self.last_without_key()))
+        let token = self.response(NegState::AcceptCompleted, reply, own_mic.as_deref());
+        Ok(Step::Proven(ticket, token))
     }
 
     fn uses_kerberos(&self) -> bool {
-        matches!(&self.envelope, Envelope::Spnego { mechanism, .. } if KERBEROS.contains(mechanism))
+        match &self.envelope {
+            Envelope::Spnego { mechanism, .. } => KERBEROS.contains(mechanism),
+            Envelope::RawKerberos => true,
+            Envelope::Unknown | Envelope::RawNtlm => false,
+        }
     }
 
-    /// Checks that nobody has changed the client's list of mechanisms, and returns the server's own signature.
-    fn check_signature(
-        &self,
-        mut ticket: Box<Ticket>,
-        signature: Option<Vec<u8>>,
-    ) -> Result<Step, AuthError> {
-        let Envelope::Spnego { mech_types, .. } = &self.envelope else {
-            return Err(AuthError::OutOfOrder);
-        };
-        let signature = signature.ok_or(AuthError::MechListMic)?;
-        if !ticket.signatures.verify(mech_types, &signature) {
-            return Err(AuthError::MechListMic);
+    fn needs_mic(&self) -> bool {
+        matches!(self.envelope, Envelope::Spnego { mic_needed: true, .. })
+    }
+
+    fn mech_types(&self) -> Result<&[u8], AuthError> {
+        match &self.envelope {
+            Envelope::Spnego { mech_types, .. } => Ok(mech_types),
+            _ => Err(AuthError::OutOfOrder),
         }
-        let own = ticket.signatures.sign(mech_types).ok_or(AuthError::MechListMic)?;
-        let state = Some(NegState::AcceptCompleted);
-        let token =
-            NegTokenResp { state, mech_list_mic: Some(&own), ..NegTokenResp::default() }.encode();
-        Ok(Step::Proven(ticket, token))
+    }
+
+    /// Checks that nobody has changed the client's list of mechanisms.
+    fn verify_list(&self, ticket: &mut Ticket, mic: Option<&[u8]>) -> Result<(), AuthError> {
+        let list = self.mech_types()?;
+        match mic.is_some_and(|mic| ticket.signatures.verify(list, mic)) {
+            true => Ok(()),
+            false => Err(AuthError::MechListMic),
+        }
+    }
+
+    fn sign_list(&self, ticket: &mut Ticket) -> Result<Vec<u8>, AuthError> {
+        ticket.signatures.sign(self.mech_types()?).ok_or(AuthError::MechListMic)
     }
 
     /// Converts a message, which is not the last one, to the format that the client uses.
     fn wrap(&mut self, message: Option<&[u8]>) -> Vec<u8> {
-        match &mut self.envelope {
-            Envelope::Unknown | Envelope::Raw => message.unwrap_or_default().to_vec(),
-            Envelope::Spnego { mechanism, mic_needed, told, .. } => {
-                let state =
-                    if *mic_needed { NegState::RequestMic } else { NegState::AcceptIncomplete };
-                // State and mechanism belong only into the first response.
-                let first = !std::mem::replace(told, true);
-                NegTokenResp {
-                    state: Some(if first { state } else { NegState::AcceptIncomplete }),
-                    mechanism: first.then_some(*mechanism),
-                    response_token: message,
-                    mech_list_mic: None,
-                }
-                .encode()
-            }
-        }
+        // Only the first response may ask for a signature.
+        let state = match self.envelope {
+            Envelope::Spnego { mic_needed: true, told: false, .. } => NegState::RequestMic,
+            _ => NegState::AcceptIncomplete,
+        };
+        self.response(state, message.unwrap_or_default(), None)
     }
 
-    /// The last token of a logon without a key, which cannot be signed.
+    /// Encodes a response in the format that the client uses. `message` may be empty.
+    fn response(&mut self, state: NegState, message: &[u8], mic: Option<&[u8]>) -> Vec<u8> {
+        let Envelope::Spnego { mechanism, told, .. } = &mut self.envelope else {
+            return message.to_vec();
+        };
+        let is_first = !std::mem::replace(told, true);
+        NegTokenResp {
+            state: Some(state),
+            mechanism: is_first.then_some(*mechanism),
+            response_token: Some(message).filter(|message| !message.is_empty()),
+            mech_list_mic: mic,
+        }
+        .encode()
+    }
+
+    /// A last token without a signature: the logon has no key, or the server has signed before.
     fn last_without_key(&self) -> Vec<u8> {
         match &self.envelope {
             Envelope::Spnego { .. } => {
                 let state = Some(NegState::AcceptCompleted);
                 NegTokenResp { state, ..NegTokenResp::default() }.encode()
             }
-            Envelope::Unknown | Envelope::Raw => Vec::new(),
+            Envelope::Unknown | Envelope::RawNtlm | Envelope::RawKerberos => Vec::new(),
         }
     }
 
@@ -364,10 +468,11 @@ impl Acceptor {
                 mic_needed: *mic_needed,
                 mic: list_mic,
             }),
-            Envelope::Unknown | Envelope::Raw => None,
+            Envelope::Unknown | Envelope::RawNtlm | Envelope::RawKerberos => None,
         };
         let user = authenticate.user.clone();
-        Ok(Step::Claim(Claim::new(user, messages, message.to_vec(), list)))
+        let domain = authenticate.domain.clone();
+        Ok(Step::Claim(Claim::new(user, domain, messages, message.to_vec(), list)))
     }
 }
 
@@ -568,7 +673,7 @@ mod tests {
             step = acceptor.step(&resp.encode(), offer, &names(), [0; 8], NOW).unwrap();
         }
         assert!(matches!(&step, Step::Ticket(sent) if sent == token), "{step:?}");
-        let step = acceptor.take_ticket(ticket());
+        let step = acceptor.take_ticket(ticket()).unwrap();
         (acceptor, step)
     }
 
@@ -587,12 +692,42 @@ mod tests {
     }
 
     #[test]
+    fn a_signature_in_the_first_token_is_verified() {
+        let begin = |mechanism: Mechanism<'_>, mic: &[u8]| {
+            let negotiate = first();
+            let init = NegTokenInit {
+                mech_types: vec![mechanism],
+                mech_types_der: &[],
+                mech_token: Some(&negotiate),
+                mech_list_mic: Some(mic),
+            };
+            let offer = Offer { kerberos: true, ntlm: true };
+            let mut acceptor = Acceptor::default();
+            match acceptor.step(&init.encode(), offer, &names(), [0; 8], NOW)? {
+                Step::Ticket(_) => acceptor.take_ticket(ticket()),
+                step => Ok(step),
+            }
+        };
+        let right = &Mechanism::KERBEROS.0[8..];
+        let Ok(Step::Proven(_, token)) = begin(Mechanism::KERBEROS, right) else {
+            panic!("not accepted")
+        };
+        assert_eq!(NegTokenResp::decode(&token).unwrap().mech_list_mic, Some(right));
+        for mechanism in [Mechanism::KERBEROS, Mechanism::NTLMSSP] {
+            assert_eq!(begin(mechanism, b"wrong").unwrap_err(), AuthError::MechListMic);
+        }
+    }
+
+    #[test]
     fn a_ticket_that_was_not_preferred_needs_a_signed_list() {
         let list = [Mechanism::NEGOEX, Mechanism::KERBEROS];
         let der = spnego::encode_mech_types(&list);
         let sign = |signature: Option<&[u8]>| {
             let (mut acceptor, step) = with_ticket(&list, b"ticket");
-            assert!(matches!(step, Step::Continue(_)), "{step:?}");
+            let Step::Continue(token) = step else { panic!("{step:?}") };
+            let with_reply = NegTokenResp::decode(&token).unwrap();
+            assert_eq!(with_reply.response_token, Some(&b"reply"[..]));
+            assert_eq!(with_reply.mech_list_mic, der.last_chunk().map(<[u8; 1]>::as_slice));
             let resp = NegTokenResp { mech_list_mic: signature, ..Default::default() };
             acceptor.step(&resp.encode(), Offer::NTLM, &names(), [0; 8], NOW)
         };
@@ -600,10 +735,8 @@ mod tests {
         else {
             panic!("not accepted")
         };
-        assert_eq!(
-            NegTokenResp::decode(&token).unwrap().mech_list_mic,
-            der.last_chunk().map(<[u8; 1]>::as_slice)
-        );
+        let last = NegTokenResp::decode(&token).unwrap();
+        assert_eq!((last.state, last.mech_list_mic), (Some(NegState::AcceptCompleted), None));
         assert_eq!(sign(Some(b"\0\0")).unwrap_err(), AuthError::MechListMic);
         assert_eq!(sign(None).unwrap_err(), AuthError::MechListMic);
     }

@@ -33,6 +33,7 @@ pub(super) struct MechList {
 #[derive(Debug)]
 pub struct Claim {
     user: String,
+    domain: String,
     messages: Challenged,
     authenticate: Vec<u8>,
     /// `None` for NTLM without SPNEGO.
@@ -50,16 +51,22 @@ pub struct Verified {
 impl Claim {
     pub(super) fn new(
         user: String,
+        domain: String,
         messages: Challenged,
         authenticate: Vec<u8>,
         list: Option<MechList>,
     ) -> Claim {
-        Claim { user, messages, authenticate, list }
+        Claim { user, domain, messages, authenticate, list }
     }
 
     /// Name of the user, as the client spelt it.
     pub fn user(&self) -> &str {
         &self.user
+    }
+
+    /// Name of the user's domain, as the client spelt it. May be empty.
+    pub fn domain(&self) -> &str {
+        &self.domain
     }
 
     /// What a domain controller needs to verify the claim.

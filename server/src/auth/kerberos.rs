@@ -18,21 +18,28 @@ pub trait Kerberos: Send + Sync + fmt::Debug {
     /// Why tickets cannot be verified now, if that is so.
     fn trouble(&self) -> Option<String>;
 
-    /// Verifies the first token of a client, which must also be its last one.
-    async fn verify(&self, token: Vec<u8>) -> Result<Ticket, TicketError>;
-
-    /// Verifies the first token of a client that may send another one. Remote procedure calls need that.
-    async fn begin(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
-        self.verify(token).await.map(TicketStep::Verified)
-    }
+    /// Verifies the first token of a client. Replays are not detected: the caller must record the authenticator.
+    async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError>;
 }
 
 /// The result of a client's first token.
 #[derive(Debug)]
 pub enum TicketStep {
-    Verified(Ticket),
-    /// The client has to answer this token.
-    Unfinished(Vec<u8>, Box<dyn UnfinishedTicket>),
+    Verified(Authenticator, Ticket),
+    /// The client has to answer this token. Remote procedure calls need that.
+    Unfinished(Authenticator, Vec<u8>, Box<dyn UnfinishedTicket>),
+    /// The ticket is genuine, but its times or the client's clock are wrong. With this error token the client can try
+    /// again ([MS-KILE] 3.4.5).
+    Recoverable(TicketError, Vec<u8>),
+}
+
+/// Identifies one use of a ticket (RFC 4120 5.5.1). Derived from decrypted content only, so that every copy of a token
+/// has the same value.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Authenticator {
+    /// The client's time, in seconds since 1970.
+    pub time: u64,
+    pub digest: [u8; 16],
 }
 
 /// A ticket whose owner still has to answer a token.

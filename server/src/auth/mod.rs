@@ -31,7 +31,9 @@ pub use domain_passwords::{DomainPasswords, PasswordRequest, VerifiedPassword};
 pub use domain_user::DomainUser;
 #[cfg(not(madsim))]
 pub use host_users::NameService;
-pub use kerberos::{Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket};
+pub use kerberos::{
+    Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket,
+};
 #[cfg(not(madsim))]
 pub use system_kerberos::SystemKerberos;
 pub use unix_ids::{HostUsers, UnixIds};

@@ -7,18 +7,36 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_gssapi::{Accepted, Acceptor, Error, Library, LoadError, Step, Unfinished};
+use holdfast_proto::auth::kerberos_token;
 use holdfast_proto::crypto::SessionKey;
 use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::kerberos::{Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket};
+use super::kerberos::{
+    Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep, UnfinishedTicket,
+};
 
 /// The most threads that verify tickets at the same time. Each takes less than a millisecond.
 const VERIFICATIONS_MAX: usize = 8;
 /// How long a logon waits for the key of its ticket. While the password of the cluster's account is changed, clients get
 /// tickets for the new key some seconds before the nodes have it.
 const NEW_KEY_WAIT: Duration = Duration::from_secs(10);
+
+/// Types of authorization data that may stand outside AD-IF-RELEVANT. Any other type there may restrict the ticket, which
+/// must then be refused (RFC 4120 5.2.6).
+const KNOWN_AUTHORIZATION_TYPES: [i32; 9] = [
+    1,   // AD-IF-RELEVANT
+    4,   // AD-KDCIssued, which only grants rights
+    8,   // AD-MANDATORY-FOR-KDC
+    128, // AD-WIN2K-PAC
+    129, // AD-ETYPE-NEGOTIATION
+    141, // KERB_AUTH_DATA_TOKEN_RESTRICTIONS, ignored between hosts ([MS-KILE] 3.4.5.3)
+    142, // KERB_AUTH_DATA_LOOPBACK, likewise
+    143, // AD-AUTH-DATA-AP-OPTIONS
+    144, // The name of the service as the client has spelt it
+];
 
 /// The system's Kerberos library with the cluster's keytab.
 #[derive(Debug)]
@@ -61,14 +79,17 @@ impl SystemKerberos {
         &self,
         acceptor: Arc<Acceptor>,
         token: Arc<[u8]>,
-    ) -> Result<Result<Step, Error>, TicketError> {
+    ) -> Result<Result<TicketStep, Error>, TicketError> {
         let permit = Arc::clone(&self.verifications).acquire_owned().await;
         // The library reads files, so that it must not run on a thread of the server.
         let verified = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            acceptor.begin(&token)
+            match acceptor.begin(&token) {
+                Ok(step) => ticket_step(acceptor, step, &token).map(Ok),
+                Err(error) => Ok(Err(error)),
+            }
         });
-        verified.await.map_err(|error| TicketError(error.to_string()))
+        verified.await.map_err(|error| TicketError(error.to_string()))?
     }
 }
 
@@ -78,40 +99,68 @@ impl Kerberos for SystemKerberos {
         self.acceptor.borrow().as_ref().err().cloned()
     }
 
-    async fn verify(&self, token: Vec<u8>) -> Result<Ticket, TicketError> {
-        match self.begin(token).await? {
-            TicketStep::Verified(ticket) => Ok(ticket),
-            TicketStep::Unfinished(..) => {
-                Err(TicketError("the client wants to exchange further tokens".to_owned()))
-            }
-        }
-    }
-
-    async fn begin(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
+    async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
         let token: Arc<[u8]> = token.into();
         let mut keytabs = self.acceptor.subscribe();
         let deadline = Instant::now() + NEW_KEY_WAIT;
         loop {
             let acceptor = keytabs.borrow_and_update().clone().map_err(TicketError)?;
-            let error = match self.accept(Arc::clone(&acceptor), Arc::clone(&token)).await? {
-                Ok(Step::Accepted(accepted)) => return ticket(*accepted).map(TicketStep::Verified),
-                Ok(Step::Unfinished(mut begun)) => {
-                    let reply = std::mem::take(&mut begun.reply);
-                    let rest = Unanswered { acceptor, begun: Mutex::new(begun) };
-                    return Ok(TicketStep::Unfinished(reply, Box::new(rest)));
-                }
+            let error = match self.accept(acceptor, Arc::clone(&token)).await? {
+                Ok(step) => return Ok(step),
                 Err(error) => error,
             };
-            if error.is_unknown_version() && timeout_at(deadline, keytabs.changed()).await.is_ok() {
-                continue;
+            if !error.is_key_missing() || timeout_at(deadline, keytabs.changed()).await.is_err() {
+                return refusal(error);
             }
-            return Err(TicketError(match error.is_clock_skew() {
-                true => format!(
-                    "{error}: the clocks of client and server differ by more than 5 minutes"
-                ),
-                false => error.to_string(),
-            }));
         }
+    }
+}
+
+/// Completes the verification of a first token that the library has accepted.
+fn ticket_step(
+    acceptor: Arc<Acceptor>,
+    step: Step,
+    token: &[u8],
+) -> Result<TicketStep, TicketError> {
+    let request = kerberos_token::ap_request(token)
+        .map_err(|error| TicketError(format!("its framing is malformed: {error}")))?;
+    let content = acceptor.inspect(request).map_err(|error| TicketError(error.to_string()))?;
+    let mut types = content.authorization_types.iter();
+    if let Some(unknown) = types.find(|kind| !KNOWN_AUTHORIZATION_TYPES.contains(kind)) {
+        return Err(TicketError(format!(
+            "it has mandatory authorization data of the unknown type {unknown}"
+        )));
+    }
+    let mut digest = [0; 16];
+    digest.copy_from_slice(&Sha256::digest(&*content.identity)[..16]);
+    let authenticator = Authenticator { time: content.client_time.into(), digest };
+    match step {
+        Step::Accepted(accepted) => Ok(TicketStep::Verified(authenticator, ticket(*accepted)?)),
+        Step::Unfinished(mut begun) => {
+            let reply = std::mem::take(&mut begun.reply);
+            let rest = Unanswered { acceptor, begun: Mutex::new(begun) };
+            Ok(TicketStep::Unfinished(authenticator, reply, Box::new(rest)))
+        }
+    }
+}
+
+/// Passes an error token on only if the library has decrypted ticket and authenticator. Other error tokens would show
+/// strangers which names and key versions the keytab has.
+fn refusal(error: Error) -> Result<TicketStep, TicketError> {
+    if error.is_clock_skew() {
+        let cause = TicketError(format!(
+            "{error}: the clocks of client and server differ by more than 5 minutes"
+        ));
+        // A client that asks for no mutual authentication gets no token.
+        return match kerberos_token::with_skew_recovery(&error.token) {
+            Ok(token) => Ok(TicketStep::Recoverable(cause, token)),
+            Err(_) => Err(cause),
+        };
+    }
+    let cause = TicketError(error.to_string());
+    match error.is_outside_lifetime() && !error.token.is_empty() {
+        true => Ok(TicketStep::Recoverable(cause, error.token)),
+        false => Err(cause),
     }
 }
 

@@ -42,6 +42,7 @@ use crate::node::change_listeners::ChangeListeners;
 use crate::node::change_notify::Watches;
 use crate::node::connection::{Connection, ConnectionId, NodeLoad};
 use crate::node::faults::FaultPort;
+use crate::node::logon::LocalReplayCache;
 use crate::node::lost_nodes::LostNodes;
 use crate::node::opens::descriptors::Descriptors;
 use crate::node::opens::gate::Gate;
@@ -97,6 +98,7 @@ pub struct Node {
     trouble_report: OnceLock<TroubleReport>,
     faults: OnceLock<Arc<dyn FaultPort>>,
     kerberos: OnceLock<Arc<dyn Kerberos>>,
+    local_replay_cache: LocalReplayCache,
     domain_passwords: OnceLock<Arc<dyn DomainPasswords>>,
 }
 
@@ -150,6 +152,7 @@ impl Node {
             trouble_report: OnceLock::new(),
             faults: OnceLock::new(),
             kerberos: OnceLock::new(),
+            local_replay_cache: LocalReplayCache::default(),
             domain_passwords: OnceLock::new(),
         }
     }

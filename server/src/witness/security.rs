@@ -90,7 +90,8 @@ impl Security {
             Security::Begun { trailer: begun, acceptor } if begun == trailer => acceptor,
             Security::Begun { .. } | Security::On(_) => return Err(Broken::Malformed),
         };
-        let is_known = [AuthType::GSS_NEGOTIATE, AuthType::WINNT].contains(&trailer.auth_type);
+        let is_known = [AuthType::GSS_NEGOTIATE, AuthType::WINNT, AuthType::GSS_KERBEROS]
+            .contains(&trailer.auth_type);
         let levels = [AuthLevel::PACKET_INTEGRITY, AuthLevel::PACKET_PRIVACY];
         if !is_known || !levels.contains(&trailer.level) {
             return Err(Broken::Refused("the packets would not be signed".to_owned()));
@@ -160,15 +161,20 @@ impl Context {
 async fn accept(
     node: &Node,
     trailer: SecTrailer,
-    acceptor: Acceptor,
+    mut acceptor: Acceptor,
     token: &[u8],
 ) -> Result<(Security, Vec<u8>), String> {
     let text = |error: AuthError| error.to_string();
     let identity = ServerIdentity::of(&node.cluster.state()).ok_or("the cluster is not founded")?;
-    let (acceptor, step) = logon::step(node, &identity, acceptor, token).await.map_err(text)?;
     let no_leader = |_| "the cluster has no leader";
-    let (logged_on, keys) = match step {
+    let step = logon::step(node, &identity, &mut acceptor, token).await;
+    let (logged_on, keys) = match step.map_err(no_leader)?.map_err(text)? {
         Step::Continue(reply) => return Ok((Security::Begun { trailer, acceptor }, reply)),
+        Step::Retry(error, reply) => {
+            info!(%error, "logon to the witness service refused: the client may try again");
+            tokio::time::sleep(limits::LOGON_DELAY).await;
+            return Ok((Security::Begun { trailer, acceptor }, reply));
+        }
         Step::Claim(claim) => {
             let judged = logon::judge(node, &identity, &claim).await;
             let logged_on = judged.map_err(no_leader)?.map_err(text)?;

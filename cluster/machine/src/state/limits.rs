@@ -46,6 +46,8 @@ pub const CHANGED_MEMBERS: usize = 4_096;
 pub const SHARE_ENTRIES: usize = 256;
 /// Sessions in the whole cluster.
 pub const SESSIONS: usize = 262_144;
+/// Kerberos authenticators that are still valid: those of about 1,700 logons a second.
+pub const AUTHENTICATORS: usize = 1_048_576;
 /// Opens in the whole cluster.
 pub const OPENS: usize = 4_194_304;
 /// Opens of one session.

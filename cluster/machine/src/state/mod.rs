@@ -20,6 +20,7 @@ mod partial_fence;
 mod path_quota;
 mod pending_effects;
 mod read;
+mod replay_cache;
 mod session;
 mod settings;
 mod submit_history;
@@ -51,6 +52,7 @@ pub use intent::{DutyRecord, Intent, NameHolder};
 pub use node::{NodeEnd, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::surplus;
+pub use replay_cache::ReplayCache;
 pub use session::SessionRecord;
 pub use settings::{
     ClusterInfo, FIRST_RID, GroupRecord, ShareRecord, UnfitVolume, UserRecord, VolumeMark,

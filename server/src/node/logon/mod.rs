@@ -2,6 +2,8 @@
 //! and remote procedure calls over TCP use the same rules.
 
 mod domain_password;
+mod refusal;
+mod replay;
 mod ticket;
 
 use std::time::Duration;
@@ -15,6 +17,7 @@ use crate::node::Node;
 use crate::node::request::Failure;
 use crate::node::session::{Account, LoggedOnUser};
 use crate::server_identity::ServerIdentity;
+pub use replay::LocalReplayCache;
 pub use ticket::judge as judge_ticket;
 
 /// A user who has proven to know the password, or to own the ticket.
@@ -28,16 +31,16 @@ pub struct LoggedOn {
 pub async fn step(
     node: &Node,
     identity: &ServerIdentity,
-    mut acceptor: Acceptor,
+    acceptor: &mut Acceptor,
     token: &[u8],
-) -> Result<(Acceptor, Step), AuthError> {
+) -> Result<Result<Step, AuthError>, Failure> {
     let mut challenge = [0; 8];
     node.random.fill(&mut challenge);
     let wall = node.clock.wall();
     let now = FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos());
-    match acceptor.step(token, node.offer(), &identity.names, challenge, now)? {
-        Step::Ticket(token) => ticket::verify(node, acceptor, token).await,
-        step => Ok((acceptor, step)),
+    match acceptor.step(token, node.offer(), &identity.names, challenge, now) {
+        Ok(Step::Ticket(token)) => ticket::verify(node, acceptor, token).await,
+        step => Ok(step),
     }
 }
 
@@ -53,13 +56,22 @@ pub async fn judge(
         return Ok(Ok(logged_on));
     }
     node.cluster.read_index().await?;
-    let judged = judge_now(node, identity, claim);
-    if judged.is_err()
-        && let Some(passwords) = node.domain_passwords()
-    {
-        return Ok(domain_password::judge(node, &**passwords, claim).await);
-    }
-    Ok(judged)
+    let own_refusal = match judge_now(node, identity, claim) {
+        Ok(logged_on) => return Ok(Ok(logged_on)),
+        Err(wrong @ AuthError::Refused(LogonRefusal::WrongPassword)) => {
+            refusal::cause(&node.cluster.state(), claim, wrong)
+        }
+        Err(error) => error,
+    };
+    let Some(passwords) = node.domain_passwords() else { return Ok(Err(own_refusal)) };
+    let judged = domain_password::judge(node, &**passwords, claim).await;
+    let state = node.cluster.state();
+    let means_cluster_user =
+        find_user(&state, claim.user()).is_some() && !refusal::names_domain(&state, claim);
+    Ok(match judged {
+        Err(AuthError::Domain(_)) if means_cluster_user => Err(own_refusal),
+        judged => judged,
+    })
 }
 
 fn judge_now(node: &Node, identity: &ServerIdentity, claim: &Claim) -> Result<LoggedOn, AuthError> {

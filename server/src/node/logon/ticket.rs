@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::state::State;
 use holdfast_proto::auth::pac::LogonInformation;
 
-use super::{LoggedOn, cluster_user, domain_user};
+use super::{LoggedOn, cluster_user, domain_user, replay};
 use crate::auth::{
     Acceptor, AuthError, DomainRefusal, DomainUser, Step, Ticket, TicketStep, Verified,
 };
@@ -20,18 +20,24 @@ const SESSION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long after its end a ticket is accepted, unless `krb5.conf` says otherwise.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 
-/// Has a ticket verified, and continues the authentication.
+/// Has a ticket verified, and continues the authentication. Its authenticator is recorded first, so that a replay has no
+/// effect, whatever the purpose of the authentication.
 pub(super) async fn verify(
     node: &Node,
-    mut acceptor: Acceptor,
+    acceptor: &mut Acceptor,
     token: Vec<u8>,
-) -> Result<(Acceptor, Step), AuthError> {
-    let kerberos = node.kerberos().ok_or(DomainRefusal::NoDomain)?;
-    let step = match kerberos.begin(token).await? {
-        TicketStep::Verified(ticket) => acceptor.take_ticket(ticket),
-        TicketStep::Unfinished(reply, rest) => acceptor.take_reply(&reply, rest),
-    };
-    Ok((acceptor, step))
+) -> Result<Result<Step, AuthError>, Failure> {
+    let Some(kerberos) = node.kerberos() else { return Ok(Err(DomainRefusal::NoDomain.into())) };
+    Ok(match kerberos.verify(token).await {
+        Ok(TicketStep::Verified(authenticator, ticket)) => {
+            replay::record(node, authenticator).await?.and_then(|()| acceptor.take_ticket(ticket))
+        }
+        Ok(TicketStep::Unfinished(authenticator, reply, rest)) => {
+            replay::record(node, authenticator).await?.map(|()| acceptor.take_reply(&reply, rest))
+        }
+        Ok(TicketStep::Recoverable(error, token)) => Ok(acceptor.take_error(error, &token)),
+        Err(error) => Err(error.into()),
+    })
 }
 
 /// Finds the user of a valid ticket with this node's replica. Before the user is refused, the replica has to catch up with

@@ -10,6 +10,7 @@ mod end;
 mod held_times;
 mod local_open;
 mod logon_state;
+mod memberships;
 mod new_names;
 mod table;
 mod tree;
@@ -33,6 +34,7 @@ pub use end::{end_session, end_tree, end_unserved_session};
 pub use held_times::HeldTimes;
 pub use local_open::{LocalOpen, OpenState, SearchState};
 use logon_state::LogonState;
+use memberships::{MembershipHistory, Memberships};
 pub use new_names::{Asked, NewNames};
 pub use table::SessionTable;
 pub use tree::{Tree, TreeConnect, audit_of, maximal_access};
@@ -100,9 +102,7 @@ pub struct Session {
     /// The user's SID, from which Open.DurableOwner is made.
     pub sid: Sid,
     /// Groups of the user that the cluster's settings or the ticket name.
-    groups: Vec<Sid>,
-    deny_only: Vec<Sid>,
-    primary_group: Option<Sid>,
+    memberships: MembershipHistory,
     /// ClientGuid of the connection on which the session was created.
     pub client_guid: ClientGuid,
     /// Keys, and whether encryption is required. Each channel but the first signs with a key of its
@@ -144,9 +144,7 @@ impl Session {
             id,
             user: name,
             sid,
-            groups,
-            deny_only,
-            primary_group,
+            memberships: MembershipHistory::new(Memberships { groups, deny_only, primary_group }),
             client_guid: connection.client_guid(),
             security,
             signing: ClientSigning::default(),
@@ -191,9 +189,14 @@ impl Session {
         same && self.standing.lock().account() == user.account
     }
 
-    /// Records that the user has authenticated again.
-    pub(crate) fn renew(&self, user: &LoggedOnUser) {
-        self.standing.lock().renew(user.expires);
+    /// Records that the user has authenticated again. New requests are judged by the groups of this authentication.
+    /// Opens keep the access that they were granted. Fails if the groups have changed too often.
+    pub(crate) fn renew(&self, user: LoggedOnUser) -> Result<(), NoRoom> {
+        let LoggedOnUser { groups, deny_only, primary_group, expires, .. } = user;
+        let mut standing = self.standing.lock();
+        self.memberships.replace(Memberships { groups, deny_only, primary_group })?;
+        standing.renew(expires);
+        Ok(())
     }
 
     /// The oldest open connection of the session; none once all are closed.
@@ -232,12 +235,8 @@ impl Session {
 
     /// The user and groups that the session acts for.
     pub fn token(&self) -> Token<'_> {
-        Token {
-            user: &self.sid,
-            groups: &self.groups,
-            deny_only: &self.deny_only,
-            primary_group: self.primary_group.as_ref(),
-        }
+        let Memberships { groups, deny_only, primary_group } = self.memberships.current();
+        Token { user: &self.sid, groups, deny_only, primary_group: primary_group.as_ref() }
     }
 
     /// True once the session has begun to end: nothing is added to it any more.
@@ -256,14 +255,17 @@ impl Session {
     }
 
     /// Returns a tree connect with the rights that its share grants now. They are evaluated again only after somebody
-    /// has changed who may use a share.
+    /// has changed who may use a share, or a reauthentication has changed the user's groups.
     pub fn with_current_access(&self, tree: Arc<Tree>, state: &State) -> Arc<Tree> {
         let access_changed = state.access_changed();
-        if tree.access_changed == access_changed {
+        if tree.access_changed == access_changed && !self.memberships.has_changed() {
             return tree;
         }
         let Some(share) = state.share(tree.share) else { return tree };
         let maximal_access = maximal_access(&tree.settings, &share.access, self.token());
+        if tree.access_changed == access_changed && tree.maximal_access == maximal_access {
+            return tree;
+        }
         let audit = audit_of(state, share);
         let current =
             Arc::new(Tree { maximal_access, access_changed, audit, ..Tree::clone(&tree) });

@@ -1,7 +1,11 @@
 //! Logons with Kerberos tickets. Another implementation of the port takes the place of the library: a token is the text
-//! `PRINCIPAL SECONDS`, or the reason for which the ticket is refused.
+//! `PRINCIPAL SECONDS [AUTHENTICATOR]`, or the reason for which the ticket is refused.
+
+mod reauthentication;
+mod replay;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,7 +23,7 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, EchoRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId, Sid};
 use tracing::level_filters::LevelFilter;
 
-use crate::auth::{Kerberos, Signatures, Ticket, TicketError};
+use crate::auth::{Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep};
 use crate::limits;
 use crate::node::Node;
 use crate::ports::{Clock, Cluster};
@@ -48,8 +52,17 @@ fn pac((user, domain): (u32, u32)) -> Vec<u8> {
     pac
 }
 
-#[derive(Debug)]
-struct MockKerberos;
+#[derive(Debug, Default)]
+struct MockKerberos {
+    /// Gives a new authenticator to each token that names none.
+    tokens: AtomicU64,
+}
+
+/// The authenticator with this name of at most 16 bytes.
+fn authenticator(name: &str) -> Authenticator {
+    let digest = format!("{name:16}").into_bytes().try_into().expect("a short name");
+    Authenticator { time: StillClock.wall().as_secs(), digest }
+}
 
 #[derive(Debug)]
 struct NoSignatures;
@@ -70,9 +83,13 @@ impl Kerberos for MockKerberos {
         None
     }
 
-    async fn verify(&self, token: Vec<u8>) -> Result<Ticket, TicketError> {
+    async fn verify(&self, token: Vec<u8>) -> Result<TicketStep, TicketError> {
         let text = String::from_utf8_lossy(&token).trim_end().to_owned();
-        let (client, lifetime) = text.split_once(' ').unwrap_or((&text, ""));
+        let mut words = text.split(' ');
+        let client = words.next().unwrap_or_default();
+        let lifetime = words.next().unwrap_or_default();
+        let number = self.tokens.fetch_add(1, Ordering::Relaxed).to_string();
+        let authenticator = authenticator(words.next().unwrap_or(&number));
         let lifetime: u64 = lifetime.parse().map_err(|_| TicketError(text.clone()))?;
         let pac = match client.split('@').next() {
             Some("alice") => Some(pac(ALICE)),
@@ -80,14 +97,15 @@ impl Kerberos for MockKerberos {
             Some("alice-of-another-domain") => Some(pac((ALICE.0, 7))),
             _ => None,
         };
-        Ok(Ticket {
+        let ticket = Ticket {
             client: client.to_owned(),
             session_key: SessionKey::from_bytes(&[SESSION_KEY; 2].concat()).expect("32 bytes"),
             pac,
             ends: StillClock.wall() + Duration::from_secs(lifetime),
             reply: b"mutual".to_vec(),
             signatures: Box::new(NoSignatures),
-        })
+        };
+        Ok(TicketStep::Verified(authenticator, ticket))
     }
 }
 
@@ -99,7 +117,7 @@ fn join(cluster: &LocalCluster, settings: DomainSettings) {
 /// A node whose cluster is a member of a domain.
 fn member(settings: DomainSettings) -> (Arc<Node>, Arc<LocalCluster>) {
     let (node, cluster) = node();
-    node.set_kerberos(Arc::new(MockKerberos));
+    node.set_kerberos(Arc::new(MockKerberos::default()));
     join(&cluster, settings);
     (node, cluster)
 }
@@ -213,7 +231,34 @@ async fn each_refused_ticket_has_its_cause_in_the_log() {
     are_refused(&node, &[unknown, foreign]).await;
 }
 
-/// No node keeps a list of used tickets. Whoever sends a copy of a ticket does not have the key in it.
+#[tokio::test]
+async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
+    let (node, cluster) = member(DomainSettings::default());
+    let nt_hash = *NtHash::of_password("other").expose();
+    let name = "carol".to_owned();
+    let settings = UserSettings { name, nt_hash, disabled: true, ..UserSettings::default() };
+    cluster.apply(Command::PutUser { settings, replace: false });
+    let causes = [
+        (USER, "error=the password is wrong"),
+        ("nobody", "error=the cluster has no user of this name"),
+        ("carol", "error=the user is disabled"),
+        ("jane@hf.test", "error=NTLM is switched off for users of the domain"),
+        ("alice@HF", "error=the password is not that of the cluster's user of this name, and NTLM"),
+    ];
+    let log = LogCapture::begin(LevelFilter::INFO);
+    let attempt = async |user| {
+        let mut client = WireClient::connect(&node);
+        client.negotiate().await;
+        client.log_on(user, "other", SessionId(0)).await
+    };
+    let statuses = join_all(causes.map(|(user, _)| attempt(user))).await;
+    assert_eq!(statuses, [NtStatus::LOGON_FAILURE; 5]);
+    for (user, cause) in causes {
+        assert_eq!(log.lines_with(&[user, cause]).len(), 1, "{cause}\n{}", log.text());
+    }
+}
+
+/// Whoever intercepts a ticket, and presents it before its owner does, does not have the key in it.
 #[tokio::test]
 async fn a_copied_ticket_is_of_no_use_without_its_key() {
     let (node, cluster) = member(DomainSettings::default());
@@ -265,7 +310,7 @@ async fn only_mechanisms_that_work_are_offered() {
     assert_eq!(told().await, [false, false, true]);
     join(&cluster, DomainSettings::default());
     assert_eq!(told().await, [false, false, true], "this node has no library");
-    node.set_kerberos(Arc::new(MockKerberos));
+    node.set_kerberos(Arc::new(MockKerberos::default()));
     assert_eq!(told().await, [true, true, true]);
     join(&cluster, DomainSettings { ntlm: NtlmRule::Nobody, ..DomainSettings::default() });
     assert_eq!(told().await, [true, true, false]);

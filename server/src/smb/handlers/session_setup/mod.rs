@@ -20,7 +20,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
-use crate::auth::{Acceptor, AuthError, Step};
+use crate::auth::{Acceptor, AuthError, Step, UnixIds};
 use crate::framing::{Misuse, SecurityTerms};
 use crate::limits;
 use crate::node::connection::Parked;
@@ -47,29 +47,26 @@ enum Purpose {
 pub async fn handle(context: ConnectionContext, request: SessionSetupRequest) -> HandlerResult {
     let purpose = purpose(&context, &request).await?;
     let identity = ServerIdentity::of(&context.node.cluster.state()).ok_or(Failure::NotReady)?;
-    let (id, acceptor) = begin(&context, &purpose)?;
+    let (id, mut acceptor) = begin(&context, &purpose)?;
     let node = &context.node;
-    match logon::step(node, &identity, acceptor, &request.security_buffer).await {
-        Ok((acceptor, Step::Continue(token))) => {
-            let binds = matches!(purpose, Purpose::Bind(_));
-            let since = context.node.clock.boot();
-            context.connection.park_exchange(id, Parked { acceptor, binds, since });
-            let reply =
-                Reply::success(response(SessionFlags::NONE, token)).giving(Given::Session(id));
-            Ok(reply.with_status(NtStatus::MORE_PROCESSING_REQUIRED))
+    match logon::step(node, &identity, &mut acceptor, &request.security_buffer).await? {
+        Ok(Step::Continue(token)) => Ok(continue_exchange(&context, &purpose, id, acceptor, token)),
+        Ok(Step::Retry(error, token)) => {
+            note_refusal(&context, "", &error).await?;
+            Ok(continue_exchange(&context, &purpose, id, acceptor, token))
         }
-        Ok((_, Step::Claim(claim))) => match logon::judge(node, &identity, &claim).await? {
+        Ok(Step::Claim(claim)) => match logon::judge(node, &identity, &claim).await? {
             Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
             Err(error) => fail(&context, &purpose, id, claim.user(), &error).await,
         },
-        Ok((_, Step::Proven(ticket, token))) => {
+        Ok(Step::Proven(ticket, token)) => {
             match logon::judge_ticket(node, &identity, &ticket, &token).await? {
                 Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
                 Err(error) => fail(&context, &purpose, id, &ticket.client, &error).await,
             }
         }
-        Ok((_, Step::Ticket(_))) => fail(&context, &purpose, id, "", &AuthError::OutOfOrder).await,
-        Ok((_, Step::Nobody(token))) => match &purpose {
+        Ok(Step::Ticket(_)) => fail(&context, &purpose, id, "", &AuthError::OutOfOrder).await,
+        Ok(Step::Nobody(token)) => match &purpose {
             Purpose::Reauthenticate(session) => {
                 session.set_nobody(true);
                 Ok(success(id, flags_of(session.security.terms()), token))
@@ -125,6 +122,46 @@ fn begin(context: &ConnectionContext, purpose: &Purpose) -> Result<(SessionId, A
     Ok((id, Acceptor::default()))
 }
 
+/// Keeps an authentication until the client has answered this token.
+fn continue_exchange(
+    context: &ConnectionContext,
+    purpose: &Purpose,
+    id: SessionId,
+    acceptor: Acceptor,
+    token: Vec<u8>,
+) -> Reply {
+    let binds = matches!(purpose, Purpose::Bind(_));
+    let since = context.node.clock.boot();
+    context.connection.park_exchange(id, Parked { acceptor, binds, since });
+    success(id, SessionFlags::NONE, token).with_status(NtStatus::MORE_PROCESSING_REQUIRED)
+}
+
+/// Continues a session with the groups and the lifetime of a new authentication (3.3.5.5.2).
+async fn reauthenticate(
+    context: &ConnectionContext,
+    session: &Arc<Session>,
+    LoggedOn { mut user, verified }: LoggedOn,
+) -> HandlerResult {
+    let node = &context.node;
+    let peer = &context.connection.peer;
+    if !session.is_of(&user) {
+        warn!(%peer, session = %session.id, user = %user.name,
+            "ending a session: another user has authenticated on it");
+        end_session(node, session, EndHow::Closed).await;
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    let unix_ids = node.unix_ids(&user.name).await;
+    user.groups.extend(unix_ids.iter().flat_map(UnixIds::sids));
+    if session.renew(user).is_err() {
+        // Durable opens survive this, and the client reclaims them in a new session.
+        warn!(%peer, session = %session.id, user = %session.user,
+            "ending a session: the groups of its user have changed too often");
+        end_session(node, session, EndHow::ConnectionLost).await;
+        return Err(NtStatus::USER_SESSION_DELETED.into());
+    }
+    Ok(success(session.id, flags_of(session.security.terms()), verified.token))
+}
+
 async fn complete(
     context: &ConnectionContext,
     purpose: Purpose,
@@ -133,15 +170,7 @@ async fn complete(
     request: &SessionSetupRequest,
 ) -> HandlerResult {
     if let Purpose::Reauthenticate(session) = &purpose {
-        if !session.is_of(&logged_on.user) {
-            warn!(peer = %context.connection.peer, session = %id, user = %logged_on.user.name,
-                "ending a session: another user has authenticated on it");
-            end_session(&context.node, session, EndHow::Closed).await;
-            return Err(NtStatus::ACCESS_DENIED.into());
-        }
-        session.renew(&logged_on.user);
-        let flags = flags_of(session.security.terms());
-        return Ok(success(id, flags, logged_on.verified.token));
+        return reauthenticate(context, session, logged_on).await;
     }
     let preauth = context.connection.core(|core| core.end_exchange(id));
     let preauth = preauth.ok_or(NtStatus::USER_SESSION_DELETED)?;
@@ -172,8 +201,7 @@ fn response(session_flags: SessionFlags, token: Vec<u8>) -> SessionSetupResponse
     SessionSetupResponse { session_flags, security_buffer: Bytes::from(token) }
 }
 
-/// Answers a failed logon. Each further failure delays the answer longer, and finally the
-/// connection is closed.
+/// Answers a failed logon.
 async fn fail(
     context: &ConnectionContext,
     purpose: &Purpose,
@@ -181,12 +209,28 @@ async fn fail(
     user: &str,
     error: &AuthError,
 ) -> HandlerResult {
-    let connection = &context.connection;
-    connection.core(|core| core.end_exchange(id));
-    if let Purpose::Reauthenticate(session) = purpose {
-        // 3.3.5.5.3: a failed reauthentication ends the session and its opens.
+    context.connection.core(|core| core.end_exchange(id));
+    // 3.3.5.5.3: a failed reauthentication ends the session and its opens. A replay must not be able to do that.
+    if let Purpose::Reauthenticate(session) = purpose
+        && !error.is_of_replay_cache()
+    {
         end_session(&context.node, session, EndHow::Closed).await;
     }
+    note_refusal(context, user, error).await?;
+    Err(match error {
+        AuthError::ReplayCacheFull => NtStatus::INSUFFICIENT_RESOURCES.into(),
+        _ if error.is_malformed() => NtStatus::INVALID_PARAMETER.into(),
+        _ => NtStatus::LOGON_FAILURE.into(),
+    })
+}
+
+/// Logs a refused token. Each further one delays the response longer, and finally the connection is closed.
+async fn note_refusal(
+    context: &ConnectionContext,
+    user: &str,
+    error: &AuthError,
+) -> Result<(), Failure> {
+    let connection = &context.connection;
     let failures = connection.note_logon_failure();
     // Longer names are cut, so that a stranger cannot fill the log.
     let user: String = user.chars().take(USER_TOLD_MAX).collect();
@@ -200,8 +244,5 @@ async fn fail(
     let doublings = failures.saturating_sub(1).min(8);
     let delay = (limits::LOGON_DELAY * (1 << doublings)).min(limits::LOGON_DELAY_MAX);
     tokio::time::sleep(delay).await;
-    if error.is_malformed() {
-        return Err(NtStatus::INVALID_PARAMETER.into());
-    }
-    Err(NtStatus::LOGON_FAILURE.into())
+    Ok(())
 }

@@ -1,0 +1,96 @@
+//! The groups of a session's user, which a reauthentication replaces ([MS-SMB2] 3.3.5.5.2).
+
+use std::iter::successors;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use holdfast_proto::types::Sid;
+
+use super::NoRoom;
+
+/// The most different sets of groups that one session has in its life.
+const VERSIONS_MAX: usize = 64;
+
+/// The groups that one authentication has named.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Memberships {
+    pub(super) groups: Vec<Sid>,
+    /// Groups to which only entries apply that deny rights.
+    pub(super) deny_only: Vec<Sid>,
+    pub(super) primary_group: Option<Sid>,
+}
+
+/// The current memberships of a session. Earlier ones stay until the session ends, because requests in progress borrow
+/// them without a lock.
+#[derive(Debug)]
+pub(super) struct MembershipHistory {
+    first: Version,
+    /// Position of the current version in the list.
+    current: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Version {
+    memberships: Memberships,
+    next: OnceLock<Box<Version>>,
+}
+
+impl MembershipHistory {
+    pub(super) fn new(memberships: Memberships) -> MembershipHistory {
+        let first = Version { memberships, next: OnceLock::new() };
+        MembershipHistory { first, current: AtomicUsize::new(0) }
+    }
+
+    pub(super) fn current(&self) -> &Memberships {
+        let version = self.versions().nth(self.current.load(Ordering::Acquire));
+        &version.expect("a version is appended before it becomes current").memberships
+    }
+
+    /// True if the session has ever had other groups than now.
+    pub(super) fn has_changed(&self) -> bool {
+        self.first.next.get().is_some()
+    }
+
+    /// Makes these memberships current. Callers must not run at the same time.
+    pub(super) fn replace(&self, memberships: Memberships) -> Result<(), NoRoom> {
+        let known = self.versions().position(|version| version.memberships == memberships);
+        let position = match known {
+            Some(position) => position,
+            None => self.append(memberships)?,
+        };
+        self.current.store(position, Ordering::Release);
+        Ok(())
+    }
+
+    fn append(&self, memberships: Memberships) -> Result<usize, NoRoom> {
+        let position = self.versions().count();
+        let last = self.versions().last().filter(|_| position < VERSIONS_MAX).ok_or(NoRoom)?;
+        let version = Box::new(Version { memberships, next: OnceLock::new() });
+        last.next.set(version).map_err(|_| NoRoom)?;
+        Ok(position)
+    }
+
+    fn versions(&self) -> impl Iterator<Item = &Version> {
+        successors(Some(&self.first), |version| version.next.get().map(Box::as_ref))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of_group(number: usize) -> Memberships {
+        let groups = vec![Sid::unix_group(number as u32)];
+        Memberships { groups, deny_only: Vec::new(), primary_group: None }
+    }
+
+    #[test]
+    fn only_new_sets_of_groups_count_towards_the_limit() {
+        let history = MembershipHistory::new(of_group(0));
+        for number in (0..VERSIONS_MAX).chain(0..VERSIONS_MAX) {
+            assert_eq!(history.replace(of_group(number)), Ok(()));
+            assert_eq!(history.current(), &of_group(number));
+        }
+        assert_eq!(history.replace(of_group(VERSIONS_MAX)), Err(NoRoom));
+    }
+}
