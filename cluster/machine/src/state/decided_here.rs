@@ -44,6 +44,7 @@ impl State {
         self.domain_users = replicated.domain_users.clone();
         self.sessions = replicated.sessions.clone();
         self.indexes.shares = replicated.indexes.shares.clone();
+        self.indexes.user_sids = replicated.indexes.user_sids.clone();
         self.indexes.client_sessions = replicated.indexes.client_sessions.clone();
         self.indexes.node_sessions = replicated.indexes.node_sessions.clone();
     }

@@ -5,7 +5,7 @@
 
 use core::net::IpAddr;
 
-use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId, ShareId};
+use holdfast_proto::types::{ClientGuid, CreateGuid, FileKey, OpenId, SessionId, ShareId, Sid};
 use imbl::{OrdMap, OrdSet};
 
 use super::State;
@@ -15,6 +15,7 @@ use super::file_state::{Binding, FileState, Lease, LeaseId, Open};
 use super::intent::{DutyRecord, Intent, NameHolder};
 use super::path_quota::PathQuota;
 use super::session::SessionRecord;
+use super::settings::UserRecord;
 use super::wait::{NameKey, Reservation, Wait, WaitNumber, WaitOn};
 use crate::command::{DutyId, IntentId, NodeLife, Place, SubmitId};
 use crate::log_time::LogTime;
@@ -53,6 +54,8 @@ pub(crate) struct Indexes {
     pub waits: OrdMap<SubmitId, WaitNumber>,
     pub deadlines: OrdSet<(LogTime, DeadlineRow)>,
     pub shares: OrdMap<ShareId, FoldedName>,
+    /// Users whose settings have a SID, by that SID.
+    pub user_sids: OrdSet<(Sid, FoldedName)>,
     /// Names that are deleted as soon as nothing reserves them, with their files.
     pub doomed: OrdSet<(NameKey, FileKey)>,
     /// Memory for long places of opens and intents.
@@ -76,6 +79,24 @@ fn deadline_of(open: &Open) -> Option<(LogTime, DeadlineRow)> {
 }
 
 impl Indexes {
+    pub fn link_user(&mut self, name: &FoldedName, user: &UserRecord) {
+        if let Some(sid) = &user.settings.sid {
+            self.user_sids.insert((sid.clone(), name.clone()));
+        }
+    }
+
+    pub fn unlink_user(&mut self, name: &FoldedName, user: &UserRecord) {
+        if let Some(sid) = &user.settings.sid {
+            self.user_sids.remove(&(sid.clone(), name.clone()));
+        }
+    }
+
+    /// The users whose settings have this SID.
+    pub fn users_with_sid<'a>(&'a self, sid: &'a Sid) -> impl Iterator<Item = &'a FoldedName> {
+        let rows = self.user_sids.range((sid.clone(), FoldedName::new(""))..);
+        rows.take_while(move |(other, _)| other == sid).map(|(_, name)| name)
+    }
+
     pub fn link_open(&mut self, file: FileKey, open: &Open) {
         self.opens.insert(open.id, file);
         self.link_binding(open);
@@ -291,6 +312,9 @@ impl Indexes {
     /// Derives all indexes from the tables.
     pub fn rebuild(state: &State) -> Indexes {
         let mut indexes = Indexes::default();
+        for (name, user) in &state.users {
+            indexes.link_user(name, user);
+        }
         for (name, share) in &state.shares {
             indexes.shares.insert(share.id, name.clone());
         }

@@ -21,10 +21,9 @@ impl Transition<'_> {
         if self.state.groups.contains_key(&name) {
             return Err(Refusal::Exists);
         }
-        let is_taken = |(known, user): (&FoldedName, &UserRecord)| {
-            *known != name && user.settings.sid == settings.sid
-        };
-        if settings.sid.is_some() && self.state.users.iter().any(is_taken) {
+        if let Some(sid) = &settings.sid
+            && self.state.indexes.users_with_sid(sid).any(|other| *other != name)
+        {
             return Err(Refusal::InUse);
         }
         let settings = settings.clone();
@@ -36,6 +35,10 @@ impl Transition<'_> {
             }
             None => UserRecord { rid: self.next_rid(), settings, member_of: Vec::new() },
         };
+        if let Some(before) = self.state.users.get(&name) {
+            self.state.indexes.unlink_user(&name, before);
+        }
+        self.state.indexes.link_user(&name, &record);
         self.state.users.insert(name, record);
         Ok(Outcome::Done)
     }

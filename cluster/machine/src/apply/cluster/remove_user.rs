@@ -6,9 +6,9 @@ use crate::apply::*;
 
 impl Transition<'_> {
     pub(in crate::apply) fn remove_user(&mut self, name: &str) -> Verdict {
-        match self.state.users.remove(&FoldedName::new(name)) {
-            Some(_) => Ok(Outcome::Done),
-            None => Err(Refusal::NotFound),
-        }
+        let name = FoldedName::new(name);
+        let user = self.state.users.remove(&name).ok_or(Refusal::NotFound)?;
+        self.state.indexes.unlink_user(&name, &user);
+        Ok(Outcome::Done)
     }
 }
