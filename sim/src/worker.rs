@@ -1,6 +1,5 @@
 //! The simulated worker: it runs one plan in one world and prints one line as its report.
 
-use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::planted::PlantedBug;
+use holdfast_server::input::{self, SizeLimit};
 use madsim::runtime::Runtime;
 use parking_lot::Mutex;
 
@@ -73,8 +73,8 @@ fn arguments() -> Option<Arguments> {
 }
 
 fn plan() -> Result<Plan, String> {
-    let mut text = String::new();
-    std::io::stdin().read_to_string(&mut text).map_err(|error| error.to_string())?;
+    let text =
+        input::read_text(std::io::stdin(), SizeLimit::PLAN).map_err(|error| error.to_string())?;
     let plan = PlanFile::new("the worker's plan", text).plan(None, None)?;
     match plan.planted {
         Some(bug) if !plant(bug) => Err("this worker was built without planted bugs".to_owned()),

@@ -33,6 +33,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
 /// The parts of `server/src`, from the lowest layer to the highest. A part imports only lower ones.
 const SERVER_LAYERS: &[&str] = &[
     "limits",
+    "input",
     "vfs",
     "access",
     "auth",

@@ -1,6 +1,8 @@
 //! Asks before a command does something that cannot be undone.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal, Write};
+
+use crate::input::{self, SizeLimit};
 
 /// The answer that counts. Anything else declines.
 const YES: &str = "yes";
@@ -18,9 +20,9 @@ pub fn confirm(question: &str, is_confirmed: bool) -> Result<(), String> {
         return Err(format!("{question}\nNothing was done. To confirm this, add --yes"));
     }
     eprint!("{question}\nType \"{YES}\" to go on: ");
-    let mut answer = String::new();
-    let read = io::stderr().flush().and_then(|()| io::stdin().lock().read_line(&mut answer));
-    read.map_err(|error| error.to_string())?;
+    io::stderr().flush().map_err(|error| error.to_string())?;
+    let answer = input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
+    let answer = answer.map_err(|error| format!("nothing was done: {error}"))?;
     match answer.trim().eq_ignore_ascii_case(YES) {
         true => Ok(()),
         false => Err("nothing was done".to_owned()),

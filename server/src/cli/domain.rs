@@ -17,6 +17,7 @@ use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on, password};
 use crate::admin::{AdminClient, pb};
 use crate::host::random::HostRandom;
+use crate::input::{self, SizeLimit};
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
 const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);
@@ -127,8 +128,8 @@ pub fn run(command: DomainCommand) -> CommandResult {
                 report(&mut client).await
             }
             DomainCommand::Keytab { file, map_names, node } => {
-                let keytab =
-                    fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+                let keytab = input::read_file(&file, SizeLimit::KEYTAB)
+                    .map_err(|error| format!("{}: {error}", file.display()))?;
                 let mut client = node.connect().await?;
                 client.put_keytab(keytab, map_names).await?;
                 report(&mut client).await
@@ -216,7 +217,7 @@ impl Account {
         if !adcli.wait()?.success() {
             return Err("adcli has failed; nothing was changed in the cluster".into());
         }
-        Ok(fs::read(&keytab)?)
+        Ok(input::read_file(&keytab, SizeLimit::KEYTAB)?)
     }
 
     fn arguments(&self, keytab: &Path) -> Vec<String> {

@@ -1,7 +1,9 @@
 //! Passwords come from a prompt or from standard input, never from the command line, where every
 //! user of the host could read them.
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
+
+use crate::input::{self, SizeLimit};
 
 /// Maximum length in characters. Longer input is a mistake: a file was piped in.
 const PASSWORD_MAX: usize = 256;
@@ -20,9 +22,8 @@ pub fn read(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Syn
     let password = if io::stdin().is_terminal() {
         rpassword::prompt_password(format!("Password for \"{user}\": "))?
     } else {
-        let mut line = String::new();
-        io::stdin().lock().read_line(&mut line)?;
-        line.trim_end_matches(['\r', '\n']).to_owned()
+        let line = input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
+        line.map_err(|error| format!("standard input: {error}"))?.as_str().to_owned()
     };
     check(&password)?;
     Ok(password)

@@ -1,6 +1,5 @@
 //! `holdfast cluster export` and `import`: settings of a cluster in a file.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,6 +10,7 @@ use super::node_selector::{NodeSelector, done};
 use crate::admin::pb;
 use crate::admin::pb::import_step::Kind;
 use crate::host::folder::write_whole;
+use crate::input::{self, SizeLimit};
 
 pub const EXPORT: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
@@ -20,7 +20,7 @@ pub const EXPORT: &str = "Write users, shares, floating addresses and settings o
 pub const IMPORT: &str = "Add users, shares, floating addresses and settings from a file of `holdfast cluster export`.\n\n\
     The command first shows what it will do, and asks. What exists already stays as it is, unless you add --replace. \
     Users keep their passwords, and their SIDs in access control lists. If anything in the file is wrong, nothing is \
-    changed. You can repeat the command.";
+    changed. You can repeat the command. The file has at most 60 MiB.";
 
 /// Where to write the settings.
 #[derive(Args)]
@@ -58,7 +58,8 @@ pub async fn export(arguments: ExportArguments) -> CommandResult {
 
 pub async fn import(arguments: ImportArguments) -> CommandResult {
     let ImportArguments { file, replace, dry_run, yes, node } = arguments;
-    let text = fs::read_to_string(&file).map_err(|error| named(&file, error))?;
+    let text =
+        input::read_text_file(&file, SizeLimit::SETTINGS).map_err(|error| named(&file, error))?;
     let mut client = node.connect().await?;
     let mut request = pb::ImportSettingsRequest { text, replace, carry_out: false };
     let steps =

@@ -1,7 +1,7 @@
 //! Tokens by which a new node gets its certificate: how they are made, and how they are used.
 
 use std::fs;
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use crate::host::certificates::{
 use crate::host::clock::HostClock;
 use crate::host::folder::NodeFolder;
 use crate::host::random::HostRandom;
+use crate::input::{self, SizeLimit};
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
@@ -118,7 +119,6 @@ fn read_token() -> io::Result<Zeroizing<String>> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password("Token: ").map(Zeroizing::new);
     }
-    let mut line = Zeroizing::new(String::new());
-    io::stdin().lock().read_line(&mut line)?;
-    Ok(line)
+    input::read_line(io::stdin().lock(), SizeLimit::TOKEN)
+        .map_err(|error| io::Error::other(format!("standard input: {error}")))
 }

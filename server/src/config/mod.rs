@@ -11,7 +11,6 @@
 //!
 //! All problems of a file are reported at once, each with its line, the setting and a remedy.
 
-mod encoding;
 mod fence;
 mod metrics;
 mod problem;
@@ -28,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_proto::types::{NodeId, VolumeId};
 
+use crate::input::{self, InputError, SizeLimit};
 use crate::vfs::SnapshotPattern;
 pub use fence::{FenceCommand, FenceSettings, FenceUse, VolumeFence};
 pub use metrics::MetricsSettings;
@@ -89,11 +89,14 @@ impl NodeConfig {
     /// Reads and checks a configuration file. Relative paths in it start at the folder of the file.
     pub fn load(file: &Path) -> Result<NodeConfig, ConfigError> {
         let unreadable = |error| ConfigError::Unreadable { file: file.to_owned(), error };
-        let bytes = std::fs::read(file).map_err(unreadable)?;
-        let text = encoding::decode(bytes).map_err(|problem| ConfigError::Wrong {
-            file: file.to_owned(),
-            problems: vec![problem],
-        })?;
+        let text = match input::read_text_file(file, SizeLimit::CONFIGURATION) {
+            Ok(text) => text,
+            Err(InputError::Encoding { line, problem }) => {
+                let problem = Problem { line, setting: String::new(), what: problem.to_string() };
+                return Err(ConfigError::Wrong { file: file.to_owned(), problems: vec![problem] });
+            }
+            Err(error) => return Err(unreadable(error.into())),
+        };
         // Some of the paths are sent to other processes, which have other working directories.
         let base = std::path::absolute(file).map_err(unreadable)?;
         Self::parse_at(file, &text, base.parent().unwrap_or(Path::new("/")))
@@ -249,25 +252,30 @@ fn read(root: &Section<'_>, base: &Path) -> Option<NodeConfig> {
 /// Checks that no volume contains another one, or files of the node itself. Clients must reach a
 /// file by one path only, and the files of the node by none.
 fn check_places(config: &NodeConfig, root: &Section<'_>) {
+    // Paths are ordered by their components, so that everything within a directory follows it directly.
+    let mut places: Vec<(&Path, Option<VolumeId>, String)> = Vec::new();
     for (id, path) in &config.volumes {
-        let others = config.volumes.iter().filter(|(other, _)| *other != id);
-        let volumes = others.map(|(other, path)| (format!("volume {}", other.0), path.as_path()));
-        let own = [("node.folder".to_owned(), config.folder.as_path())];
-        let certificates = config.certificates.as_deref();
-        let certificates = certificates.map(|path| ("cluster.certificates".to_owned(), path));
-        for (what, inner) in volumes.chain(own).chain(certificates) {
-            if inner.starts_with(path) {
-                root.wrong(
-                    "volume",
-                    &format!(
-                        "{what} ({}) lies in volume {} ({}), where clients could reach it: give it a \
-                         place of its own",
-                        inner.display(),
-                        id.0,
-                        path.display()
-                    ),
-                );
-            }
+        places.push((path, Some(*id), format!("volume {}", id.0)));
+    }
+    places.push((&config.folder, None, "node.folder".to_owned()));
+    if let Some(path) = &config.certificates {
+        places.push((path, None, "cluster.certificates".to_owned()));
+    }
+    places.sort_by_key(|(path, ..)| *path);
+    let mut outer: Option<(&Path, VolumeId)> = None;
+    for (inner, volume, what) in places {
+        match outer {
+            Some((path, id)) if inner.starts_with(path) => root.wrong(
+                "volume",
+                &format!(
+                    "{what} ({}) lies in volume {} ({}), where clients could reach it: give it a \
+                     place of its own",
+                    inner.display(),
+                    id.0,
+                    path.display()
+                ),
+            ),
+            _ => outer = volume.map(|id| (inner, id)),
         }
     }
 }
@@ -296,6 +304,7 @@ fn read_peers(
         );
         return (None, arbiters);
     }
+    let mut addresses = BTreeSet::new();
     for entry in &entries {
         let id = entry.required("id", |v| v.number(1..=u64::from(u16::MAX))).map(NodeId);
         let address = entry.required("address", |v| v.node_address());
@@ -318,7 +327,7 @@ fn read_peers(
                      127.0.0.1:14451",
                 );
             }
-            if peers.values().any(|other| *other == address) {
+            if !addresses.insert(address) {
                 entry
                     .wrong("address", &format!("{address} is used by two nodes; each has its own"));
             }

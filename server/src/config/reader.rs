@@ -13,10 +13,11 @@ use toml::de::{DeTable, DeValue};
 
 use super::problem::Problem;
 use super::suggestion::{elsewhere, nearest};
+use crate::input::LineIndex;
 
 /// A parsed file, and its problems so far.
 pub struct Document<'t> {
-    text: &'t str,
+    lines: LineIndex,
     table: Spanned<DeTable<'t>>,
     problems: RefCell<Vec<Problem>>,
 }
@@ -24,12 +25,13 @@ pub struct Document<'t> {
 impl<'t> Document<'t> {
     /// Parses a file. Fails if the text is not TOML.
     pub fn parse(text: &'t str) -> Result<Document<'t>, Problem> {
+        let lines = LineIndex::new(text);
         let table = DeTable::parse(text).map_err(|error| {
-            let line = line_of(text, error.span().map_or(0, |span| span.start));
+            let line = lines.line_of(error.span().map_or(0, |span| span.start));
             let what = syntax_problem(text, line, error.message());
             Problem { line, setting: String::new(), what }
         })?;
-        Ok(Document { text, table, problems: RefCell::default() })
+        Ok(Document { lines, table, problems: RefCell::default() })
     }
 
     /// The whole file as a section.
@@ -51,7 +53,7 @@ impl<'t> Document<'t> {
     }
 
     fn line_of(&self, offset: usize) -> usize {
-        line_of(self.text, offset)
+        self.lines.line_of(offset)
     }
 }
 
@@ -65,10 +67,6 @@ fn syntax_problem(text: &str, line: usize, message: &str) -> String {
         }
         _ => message.to_owned(),
     }
-}
-
-fn line_of(text: &str, offset: usize) -> usize {
-    1 + text.as_bytes()[..offset.min(text.len())].iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// A `[section]`, which may be missing from the file.
@@ -189,7 +187,7 @@ impl<'d> Section<'d> {
 
     /// The line of a setting's name, and its value.
     fn entry(&self, key: &str) -> Option<(usize, &'d DeValue<'d>)> {
-        let (name, value) = self.table?.iter().find(|(name, _)| name.get_ref() == key)?;
+        let (name, value) = self.table?.get_key_value(key)?;
         Some((self.document.line_of(name.span().start), value.get_ref()))
     }
 

@@ -2,7 +2,6 @@
 //! mean the same: `at`, `crash`, `freeze`, `node`, `lasts`.
 
 use std::fmt::Display;
-use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use super::schedule::draw_moment;
 use super::spelling;
 use super::strike::{Begin, Strike, Target};
 use crate::config::NODES_MAX;
+use crate::input::{self, SizeLimit};
 
 /// A plan with every kind of setting.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -54,7 +54,8 @@ impl Plan {
     /// The first mistake, with its line and what to write instead.
     pub fn read(file: &Path) -> Result<Plan, String> {
         let name = file.display().to_string();
-        let text = fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
+        let text = input::read_text_file(file, SizeLimit::PLAN)
+            .map_err(|error| format!("{name}: {error}"))?;
         Plan::parse(&name, &text)
     }
 

@@ -127,8 +127,7 @@ impl Authority {
         days: u32,
         clock: &dyn Clock,
     ) -> Result<Parcel, CertificatesError> {
-        let path = self.trusted();
-        let authorities = std::fs::read(&path).map_err(at(&path))?;
+        let authorities = super::folder::read_public(&self.trusted())?.into_bytes();
         Ok(Parcel { identity: self.make_identity(node, days, clock)?, authorities })
     }
 
@@ -154,15 +153,13 @@ impl Authority {
 
     /// Writes the trusted authorities to a node's folder.
     pub fn trust(&self, into: &CertificateFolder) -> Result<(), CertificatesError> {
-        let path = self.trusted();
-        let trusted = std::fs::read(&path).map_err(at(&path))?;
-        into.write_authorities(&trusted)
+        let trusted = super::folder::read_public(&self.trusted())?;
+        into.write_authorities(trusted.as_bytes())
     }
 
     /// Begins to replace this authority by a new one, which issues certificates from now on. Nodes must trust both.
     pub fn replace(self, days: u32, clock: &dyn Clock) -> Result<Authority, CertificatesError> {
-        let path = self.trusted();
-        let trusted = std::fs::read_to_string(&path).map_err(at(&path))?;
+        let trusted = super::folder::read_public(&self.trusted())?;
         let new = Authority::make(&self.folder, self.cluster_id, days, clock)?;
         // If the key cannot be written, nodes trust an authority that issues nothing, which does no harm.
         new.write_trusted(&(new.certificate.clone() + &trusted))?;

@@ -1,7 +1,6 @@
 //! A node's folder of certificates.
 
 use std::fs::{self, File};
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -10,9 +9,7 @@ use holdfast_proto::types::{Guid, NodeId};
 
 use super::{CertificatesError, Parcel, at, make_private};
 use crate::host::folder::write_whole;
-
-/// The most that is read of a file, in bytes.
-const FILE_MAX: u64 = 1 << 20;
+use crate::input;
 
 /// The folder of certificates that a node's configuration names.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,8 +44,7 @@ impl CertificateFolder {
     /// Reads both files: the key with its certificate, and the authorities.
     pub fn read(&self) -> Result<(String, Vec<u8>), CertificatesError> {
         let identity = read_private(&self.identity())?;
-        let authorities = self.authorities();
-        Ok((identity, fs::read(&authorities).map_err(at(&authorities))?))
+        Ok((identity, read_public(&self.authorities())?.into_bytes()))
     }
 
     /// Reads both files, and checks that they belong to this node.
@@ -100,7 +96,11 @@ pub(super) fn read_private(path: &Path) -> Result<String, CertificatesError> {
     if mode & 0o077 != 0 {
         return Err(CertificatesError::Open { path: path.to_owned(), mode });
     }
-    let mut text = String::new();
-    file.take(FILE_MAX).read_to_string(&mut text).map_err(at(path))?;
-    Ok(text)
+    input::read_pem(file).map_err(|error| at(path)(error.into()))
+}
+
+/// Reads a file that contains certificates only.
+pub(super) fn read_public(path: &Path) -> Result<String, CertificatesError> {
+    let file = File::open(path).map_err(at(path))?;
+    input::read_pem(file).map_err(|error| at(path)(error.into()))
 }

@@ -21,6 +21,7 @@ use super::identity::{Identity, has_birth_time, has_kept_id};
 use super::names::move_without_replacing;
 use super::target::Target;
 use super::volume::{beneath, retry};
+use crate::input::{self, SizeLimit};
 use crate::vfs::name_rules::{STAGING_FOLDER, STREAMS_FOLDER};
 
 /// Name of the mark's file in the staging folder.
@@ -70,7 +71,7 @@ impl VolumeMark {
             Err(Errno::NOENT) => return Ok(None),
             opened => opened?,
         };
-        let text = io::read_to_string(std::fs::File::from(file))?;
+        let text = input::read_text(std::fs::File::from(file), SizeLimit::VOLUME_MARK)?;
         let damaged =
             |why: String| io::Error::new(ErrorKind::InvalidData, format!("{path}: {why}"));
         let read: Text = toml::from_str(&text).map_err(|error| damaged(error.to_string()))?;
