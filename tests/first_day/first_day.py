@@ -257,7 +257,7 @@ class Day:
         host.run("holdfast cluster init --authority /root/new")
         host.start()
         until("the node does not take another cluster's volume", lambda: "waits for volume 1" in host.service.status)
-        by("backup.md", host, "holdfast cluster adopt-volume 1")
+        host.run(manual("backup.md", "holdfast cluster adopt-volume 1") + " --yes")
         host.service.wait()
         shutil.copy(self.site.scratch / "settings.toml", host.file("/root/holdfast.toml"))
         host.run(manual("backup.md", "holdfast cluster import /root/holdfast.toml") + " --yes")

@@ -69,7 +69,7 @@ def change_volume(cluster, lines):
     while cluster.pid(1) == before:
         time.sleep(0.05)
     # The new volume has no mark yet, so the node waits.
-    adopt = [binary(), "cluster", "adopt-volume", "1", "--node-dir", cluster.node_dir(1)]
+    adopt = [binary(), "cluster", "adopt-volume", "1", "--yes", "--node-dir", cluster.node_dir(1)]
     while subprocess.run(adopt, check=False, capture_output=True).returncode != 0:
         time.sleep(0.2)
     cluster.wait_all()

@@ -9,6 +9,7 @@ use holdfast_proto::types::Guid;
 use super::argument_values::volume;
 use super::certificates::{self, CertificatesCommand};
 use super::config::founders;
+use super::confirmation::confirm;
 use super::node_selector::{ConfigFile, NodeSelector, done};
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportArguments, ImportArguments};
@@ -93,7 +94,8 @@ pub enum ClusterCommand {
         long_about = "Take over a volume that has no mark, or the mark of another cluster.\n\n\
             The file .holdfast/volume marks each volume of a cluster. A node that does not find the mark of its \
             cluster serves nothing, because the storage may not be mounted. `holdfast status` names the volume. Run \
-            this command on the waiting node. It writes a new mark, and every node that finds the mark continues.\n\n\
+            this command on the waiting node. It shows what the node has found, and asks. Then it writes a new \
+            mark, and every node that finds the mark continues.\n\n\
             Check first that the right storage is mounted. If you take over an empty mount point, clients see no \
             files.\n\n\
             DANGER: if the volume belongs to another cluster, make sure that no node of that cluster runs, or ever \
@@ -106,6 +108,9 @@ pub enum ClusterCommand {
         /// Number of the volume in the configuration file of the node
         #[arg(value_parser = volume)]
         volume: u64,
+        /// Do not ask. This confirms that the right storage is mounted, and that no other cluster uses it
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -130,12 +135,9 @@ pub fn run(command: ClusterCommand) -> CommandResult {
         ClusterCommand::Recover(arguments) => block_on(recover::run(arguments)),
         ClusterCommand::Export(arguments) => block_on(settings::export(arguments)),
         ClusterCommand::Import(arguments) => block_on(settings::import(arguments)),
-        ClusterCommand::AdoptVolume { volume, node } => block_on(async {
-            node.connect().await?.adopt_volume(volume).await?;
-            done(format_args!(
-                "Volume {volume} is this cluster's now: its nodes go on by themselves."
-            ))
-        }),
+        ClusterCommand::AdoptVolume { volume, yes, node } => {
+            block_on(adopt_volume(volume, yes, node))
+        }
         ClusterCommand::Set { encryption, accept_unencrypted, node } => block_on(async {
             let required = encryption == EncryptionRule::Required;
             node.connect().await?.set_encryption(required, accept_unencrypted).await?;
@@ -146,6 +148,31 @@ pub fn run(command: ClusterCommand) -> CommandResult {
             ))
         }),
     }
+}
+
+async fn adopt_volume(volume: u64, is_confirmed: bool, node: NodeSelector) -> CommandResult {
+    let mut client = node.connect().await?;
+    let status = client.status().await?;
+    let Some(missing) = status.missing_volumes.iter().find(|missing| missing.volume == volume)
+    else {
+        return Err(format!(
+            "node {} does not wait for a volume {volume}: it is this cluster's volume already, or not in the \
+             node's configuration file. `holdfast status` names the volumes that a node waits for",
+            status.node
+        )
+        .into());
+    };
+    let question = format!(
+        "This gives volume {volume} a new mark, for the cluster of node {}.\n\n\
+         What the node has found: {}\n\
+         What stops: every node that knows the volume by another mark, of this cluster or of another one.\n\n\
+         Is the right storage mounted, and are all nodes of any other cluster on it switched off? If one of them \
+         still serves clients, files are destroyed.",
+        status.node, missing.why
+    );
+    confirm(&question, is_confirmed)?;
+    client.adopt_volume(volume).await?;
+    done(format_args!("Volume {volume} is this cluster's now: its nodes go on by themselves."))
 }
 
 /// How a node's folder is created.
