@@ -18,5 +18,11 @@ wire_flags! {
         OFFLINE = 0x1000;
         NOT_CONTENT_INDEXED = 0x2000;
         ENCRYPTED = 0x4000;
+        INTEGRITY_STREAM = 0x8000;
+        NO_SCRUB_DATA = 0x0002_0000;
+        RECALL_ON_OPEN = 0x0004_0000;
+        PINNED = 0x0008_0000;
+        UNPINNED = 0x0010_0000;
+        RECALL_ON_DATA_ACCESS = 0x0040_0000;
     }
 }

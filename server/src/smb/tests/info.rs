@@ -242,3 +242,27 @@ async fn a_close_succeeds_although_the_attributes_cannot_be_read() {
     assert_eq!((closed.flags, closed.creation_time), (CloseFlags::NONE, FileTime(0)));
     assert_eq!(cluster.state().open_count(), 0);
 }
+
+#[tokio::test]
+async fn a_create_keeps_or_ignores_every_defined_attribute() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let indexed = FileAttributes::NOT_CONTENT_INDEXED;
+    // INTEGRITY_STREAM, NO_SCRUB_DATA, RECALL_ON_OPEN, PINNED, UNPINNED, RECALL_ON_DATA_ACCESS.
+    let ignored = [0x8000, 0x2_0000, 0x4_0000, 0x8_0000, 0x10_0000, 0x40_0000]
+        .map(|bit| (FileAttributes(bit), FileAttributes::NONE));
+    for (file_attributes, kept) in ignored.into_iter().chain([(indexed, indexed)]) {
+        let request = CreateRequest {
+            create_disposition: CreateDisposition::CREATE,
+            file_attributes,
+            ..open(&file_attributes.bits().to_string())
+        };
+        let (header, response) = client.call(request).await;
+        let Response::Create(created) = response else {
+            panic!("{file_attributes:?}: {:?}", header.status)
+        };
+        assert_eq!(created.file_attributes, kept | FileAttributes::ARCHIVE);
+    }
+    let undefined = CreateRequest { file_attributes: FileAttributes(0x40), ..open("f") };
+    assert_eq!(client.call(undefined).await.0.status, NtStatus::INVALID_PARAMETER);
+}

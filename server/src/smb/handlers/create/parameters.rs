@@ -5,6 +5,8 @@ use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileAttributes};
 
+use crate::vfs::KEPT_ATTRIBUTES;
+
 /// Options that are refused because they have no meaning. Other unknown ones are ignored, as
 /// clients expect.
 const NO_OPTIONS: CreateOptions = CreateOptions(0xFF00_0000);
@@ -14,8 +16,21 @@ const UNSERVED_OPTIONS: CreateOptions =
     CreateOptions(CreateOptions::OPEN_BY_FILE_ID.0 | CreateOptions::RESERVE_OPFILTER.0 | 0x80);
 /// Options that are valid together with DIRECTORY_FILE ([MS-FSA]: ValidDirectoryCreateOptions).
 const DIRECTORY_OPTIONS: CreateOptions = CreateOptions(0x00A1_F533);
-/// FILE_ATTRIBUTE_* that have a meaning.
-const ATTRIBUTES: u32 = 0x7FB7;
+/// The attributes that [MS-FSCC] 2.6 defines. Those that are not supported are ignored: programs
+/// that copy a file pass on whatever attributes its source has.
+const DEFINED_ATTRIBUTES: FileAttributes = KEPT_ATTRIBUTES
+    .union(FileAttributes::DIRECTORY)
+    .union(FileAttributes::NORMAL)
+    .union(FileAttributes::SPARSE_FILE)
+    .union(FileAttributes::REPARSE_POINT)
+    .union(FileAttributes::COMPRESSED)
+    .union(FileAttributes::ENCRYPTED)
+    .union(FileAttributes::INTEGRITY_STREAM)
+    .union(FileAttributes::NO_SCRUB_DATA)
+    .union(FileAttributes::RECALL_ON_OPEN)
+    .union(FileAttributes::PINNED)
+    .union(FileAttributes::UNPINNED)
+    .union(FileAttributes::RECALL_ON_DATA_ACCESS);
 /// Access rights that have no meaning.
 const NO_ACCESS: AccessMask = AccessMask(0x0CE0_FE00);
 
@@ -34,7 +49,7 @@ pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
         || options.intersects(NO_OPTIONS)
         || disposition.0 > CreateDisposition::OVERWRITE_IF.0
         || request.share_access.bits() & !0x7 != 0
-        || request.file_attributes.bits() & !ATTRIBUTES != 0
+        || !DEFINED_ATTRIBUTES.contains(request.file_attributes)
     {
         return Err(NtStatus::INVALID_PARAMETER);
     }

@@ -12,14 +12,14 @@ use holdfast_proto::msg::create::{
     QueryMaximalAccess,
 };
 use holdfast_proto::types::{
-    AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileAttributes,
-    FileId, LeaseState, OplockLevel, SessionId, Sid,
+    AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileId,
+    LeaseState, OplockLevel, SessionId, Sid,
 };
 
 use super::rights::Granted;
 use super::{app_instance, name, parameters, privileges};
 use crate::node::session::Tree;
-use crate::vfs::is_stream;
+use crate::vfs::{KEPT_ATTRIBUTES, is_stream};
 
 /// Timeout of a durable open whose request leaves it to the server, in milliseconds.
 const DURABLE_DEFAULT_MILLIS: u64 = 60_000;
@@ -179,7 +179,7 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
         disposition: request.create_disposition,
         create_options_raw: request.create_options,
         create_options: effective_options(request.create_options, tree, means_data),
-        file_attributes: settable_attributes(request.file_attributes),
+        file_attributes: request.file_attributes & KEPT_ATTRIBUTES,
         durability: match durable_v1 {
             true => Durability::Durable { timeout_millis: DURABLE_V1_MILLIS },
             false => durability(durable, asker, tree),
@@ -284,17 +284,6 @@ fn effective_options(raw: CreateOptions, tree: &Tree, means_data: bool) -> Creat
         options |= CreateOptions::NON_DIRECTORY_FILE;
     }
     options
-}
-
-/// Attributes that a client may give a new file ([MS-FSA] 2.1.5.1.1).
-fn settable_attributes(asked: FileAttributes) -> FileAttributes {
-    asked
-        & (FileAttributes::READONLY
-            | FileAttributes::HIDDEN
-            | FileAttributes::SYSTEM
-            | FileAttributes::ARCHIVE
-            | FileAttributes::TEMPORARY
-            | FileAttributes::OFFLINE)
 }
 
 fn is_persistent(flags: DurableHandleFlags) -> bool {
