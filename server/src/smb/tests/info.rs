@@ -11,7 +11,10 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileBasicInformation, FileNameInformation, FileRenameInformation,
 };
-use holdfast_proto::info::{FileInformationClass as Class, Information};
+use holdfast_proto::info::filesystem::FileFsSectorSizeInformation;
+use holdfast_proto::info::{
+    FileInformationClass as Class, FileSystemInformationClass, Information,
+};
 use holdfast_proto::msg::close::CloseFlags;
 use holdfast_proto::msg::query_directory::QueryDirectoryRequest;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
@@ -265,4 +268,37 @@ async fn a_create_keeps_or_ignores_every_defined_attribute() {
     }
     let undefined = CreateRequest { file_attributes: FileAttributes(0x40), ..open("f") };
     assert_eq!(client.call(undefined).await.0.status, NtStatus::INVALID_PARAMETER);
+}
+
+/// Queries one class of information about a file or its file system.
+pub(super) async fn query<T: Information>(
+    client: &mut WireClient,
+    file_id: FileId,
+    info_type: InfoType,
+    file_info_class: u8,
+) -> T {
+    let request = QueryInfoRequest {
+        info_type,
+        file_info_class,
+        output_buffer_length: 1000,
+        file_id,
+        ..Default::default()
+    };
+    let (header, response) = client.call(request).await;
+    let Response::QueryInfo(response) = response else { panic!("{:?}", header.status) };
+    T::decode(&mut Reader::of(&response.output)).expect("information")
+}
+
+#[tokio::test]
+async fn physical_sectors_have_4096_bytes_and_logical_ones_512() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    let class = FileSystemInformationClass::SECTOR_SIZE;
+    let sizes: FileFsSectorSizeInformation =
+        query(&mut client, file_id, InfoType::FILESYSTEM, class.0).await;
+    assert_eq!(sizes.logical_bytes_per_sector, 512);
+    assert_eq!(sizes.physical_bytes_per_sector_for_atomicity, 4096);
+    assert_eq!(sizes.physical_bytes_per_sector_for_performance, 4096);
+    assert_eq!(sizes.effective_physical_bytes_per_sector_for_atomicity, 4096);
 }

@@ -13,7 +13,11 @@ use crate::node::session::LocalOpen;
 use crate::smb::handlers::object_id;
 use crate::vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
-const SECTOR: u32 = 512;
+const LOGICAL_SECTOR: u32 = 512;
+/// The kernel writes whole pages back, whatever the disk's own sectors are, so a power cut can
+/// damage all of a page. Databases pad their log records to this size, to keep a later write from
+/// tearing a committed one.
+const PHYSICAL_SECTOR: u32 = 4096;
 const VOLUME_CREATED: FileTime = FileTime(132_000_000_000_000_000);
 
 pub(super) async fn answer(
@@ -72,7 +76,7 @@ fn units(bytes: u64, statistics: &VolumeStatistics) -> u64 {
 }
 
 fn sectors_per_unit(statistics: &VolumeStatistics) -> u32 {
-    (statistics.block_size / SECTOR).max(1)
+    (statistics.block_size / LOGICAL_SECTOR).max(1)
 }
 
 fn size(statistics: &VolumeStatistics) -> FileFsSizeInformation {
@@ -80,7 +84,7 @@ fn size(statistics: &VolumeStatistics) -> FileFsSizeInformation {
         total_allocation_units: units(statistics.total, statistics),
         available_allocation_units: units(statistics.available, statistics),
         sectors_per_allocation_unit: sectors_per_unit(statistics),
-        bytes_per_sector: SECTOR,
+        bytes_per_sector: LOGICAL_SECTOR,
     }
 }
 
@@ -90,7 +94,7 @@ fn full_size(statistics: &VolumeStatistics) -> FileFsFullSizeInformation {
         caller_available_allocation_units: units(statistics.available, statistics),
         actual_available_allocation_units: units(statistics.free, statistics),
         sectors_per_allocation_unit: sectors_per_unit(statistics),
-        bytes_per_sector: SECTOR,
+        bytes_per_sector: LOGICAL_SECTOR,
     }
 }
 
@@ -131,10 +135,10 @@ fn volume_object_id(ctx: &RequestContext, open: &LocalOpen) -> FileFsObjectIdInf
 
 fn sector_size() -> FileFsSectorSizeInformation {
     FileFsSectorSizeInformation {
-        logical_bytes_per_sector: SECTOR,
-        physical_bytes_per_sector_for_atomicity: SECTOR,
-        physical_bytes_per_sector_for_performance: SECTOR,
-        effective_physical_bytes_per_sector_for_atomicity: SECTOR,
+        logical_bytes_per_sector: LOGICAL_SECTOR,
+        physical_bytes_per_sector_for_atomicity: PHYSICAL_SECTOR,
+        physical_bytes_per_sector_for_performance: PHYSICAL_SECTOR,
+        effective_physical_bytes_per_sector_for_atomicity: PHYSICAL_SECTOR,
         flags: ALIGNED_DEVICE | PARTITION_ALIGNED_ON_DEVICE | TRIM_ENABLED,
         ..Default::default()
     }
