@@ -2,14 +2,15 @@
 //! ([MS-SMB2] 3.3.1.3).
 //!
 //! Changes come from the log. Entries that change names report that themselves. Everything else is
-//! reported by the entry that ends the open through which it was changed. So a watch reports
-//! changes made through any node, in one order.
+//! reported by the entry that ends the open through which it was changed, and before that by
+//! [`open_files`]. So a watch reports changes made through any node, in one order.
 //!
 //! Changes can be unknown: more than is kept, a snapshot in place of entries, changes of a lost
 //! node. The client then has to list the directory anew.
 //!
 //! Changes that programs make on the host are not in the log: see [`outside`].
 
+mod open_files;
 mod outside;
 mod seen;
 mod watch;
@@ -35,6 +36,7 @@ use crate::node::Node;
 use crate::node::request::Pending;
 use crate::node::request::submit::submit_until_decided;
 use crate::node::session::LocalOpen;
+pub use open_files::schedule_report;
 pub use outside::hear;
 pub use watch::Told;
 use watch::Watch;
@@ -47,6 +49,7 @@ const ANSWERS_WAIT: Duration = Duration::from_millis(200);
 pub struct Watches {
     book: Mutex<Book>,
     outside: outside::Outside,
+    reports: open_files::ReportQueue,
 }
 
 #[derive(Debug, Default)]
@@ -269,8 +272,12 @@ pub async fn report(node: &Node, opens: &[Arc<LocalOpen>]) {
     let changed: Vec<ChangedOpen> = opens
         .iter()
         .map(|open| ChangedOpen { open: open.open, changed: open.descriptor.take_changed() })
-        .filter(|open| !open.changed.is_empty())
         .collect();
+    submit_changes(node, changed).await;
+}
+
+async fn submit_changes(node: &Node, mut changed: Vec<ChangedOpen>) {
+    changed.retain(|open| !open.changed.is_empty());
     for some in changed.chunks(limits::CLOSES_PER_ENTRY_MAX) {
         let command = Command::NoteChanges { opens: some.to_vec() };
         submit_until_decided(node, command, "changes of files").await;

@@ -12,6 +12,7 @@ use super::{
     compression, duplicate_extents, earlier_versions, object_id, reparse_point, resiliency,
     server_copy, sparse, trim,
 };
+use crate::node::change_notify;
 use crate::node::request::{HandlerResult, Reply, RequestContext};
 use crate::node::session::LocalOpen;
 
@@ -30,7 +31,7 @@ pub async fn handle(
     }
     // Every other control needs an open.
     let open = open.ok_or(NtStatus::FILE_CLOSED)?;
-    match request.ctl_code {
+    let result = match request.ctl_code {
         CtlCode::LMR_REQUEST_RESILIENCY => resiliency::handle(&ctx, &open, &request).await,
         CtlCode::SRV_REQUEST_RESUME_KEY => server_copy::resume_key(&open, &request),
         CtlCode::SRV_COPYCHUNK | CtlCode::SRV_COPYCHUNK_WRITE => {
@@ -55,7 +56,9 @@ pub async fn handle(
             object_id::tell(&ctx, &open, &request)
         }
         code => Err(unserved(code).into()),
-    }
+    };
+    change_notify::schedule_report(&ctx.node, &open);
+    result
 }
 
 /// Status for a control that is not served (3.3.5.15.8). One that [MS-FSCC] defines is refused as

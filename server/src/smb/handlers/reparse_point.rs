@@ -105,9 +105,10 @@ async fn change_file(open: &LocalOpen, file: &dyn VfsFile, change: Change) -> Re
         }
         (None, Change::Delete(_)) => return Err(NtStatus::NOT_A_REPARSE_POINT.into()),
     };
-    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
     open.descriptor.note_listed();
-    file.set_reparse_point(new).await?;
+    let stored = file.set_reparse_point(new).await;
+    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
+    stored?;
     if open.stable_writes {
         file.sync().await?;
     }

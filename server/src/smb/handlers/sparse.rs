@@ -34,9 +34,9 @@ pub(super) async fn set(
     check(open, writes)?;
     let asked = SetSparse::decode(&request.input).map_err(|_| NtStatus::INVALID_PARAMETER)?;
     let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
     open.descriptor.note_listed();
     let mut done = file.set_sparse(asked.sparse).await;
+    open.descriptor.note_changed(CompletionFilter::ATTRIBUTES);
     if open.stable_writes && done.is_ok() {
         done = file.sync().await;
     }

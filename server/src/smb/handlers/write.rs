@@ -11,6 +11,7 @@ use holdfast_proto::types::{AccessMask, CreateOptions, Dialect};
 use super::held_times;
 use super::read::check_range;
 use crate::limits;
+use crate::node::change_notify;
 use crate::node::opens::gate::Io;
 use crate::node::opens::{descriptors, gated_io, syncs};
 use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
@@ -34,7 +35,9 @@ pub async fn handle(
     let length = request.data.len() as u64;
     let through = flags_of(&request, dialect).contains(WriteFlags::WRITE_THROUGH);
     let stable = open.stable_writes;
-    let offset = put(&ctx, &open, request.offset, request.data, stable).await?;
+    let written = put(&ctx, &open, request.offset, request.data, stable).await;
+    change_notify::schedule_report(&ctx.node, &open);
+    let offset = written?;
     if through && !stable {
         // This also syncs everything that was written before. That may take long, so locks and
         // leases do not wait for it.

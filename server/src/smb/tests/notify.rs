@@ -1,9 +1,13 @@
 //! CHANGE_NOTIFY ([MS-SMB2] 3.3.5.19): which changes are reported, to which clients, and how a wait
 //! ends.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::FileBasicInformation;
 use holdfast_proto::info::notify::{FileAction, decode_changes};
 use holdfast_proto::msg::change_notify::{ChangeNotifyFlags, ChangeNotifyRequest};
 use holdfast_proto::msg::{
@@ -12,10 +16,12 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
-    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, ShareAccess,
+    AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileAttributes, FileTime,
+    ShareAccess,
 };
 
 use crate::limits;
+use crate::ports::Cluster;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::{info, node, open, open_file};
 
@@ -199,4 +205,56 @@ async fn waiting_notifications_do_not_block_other_requests() {
     client.send(vec![(cancel, CancelRequest.into())]).await;
     let (header, _) = client.receive().await.expect("an answer");
     assert_eq!((header.status, header.form), (NtStatus::CANCELLED, cancel.form));
+}
+
+/// Waits for the answer to a CHANGE_NOTIFY, and fails instead of hanging if none comes.
+async fn next_changes(watcher: &mut WireClient) -> Vec<(FileAction, String)> {
+    let answer = tokio::time::timeout(Duration::from_secs(20), watcher.receive()).await;
+    changes(answer.expect("a notification in time").expect("an answer"))
+}
+
+#[tokio::test]
+async fn changes_are_reported_while_their_file_stays_open() {
+    let (node, _cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let basic = |information| (Class::BASIC, info::encoded(&information));
+    let hidden = FileBasicInformation { attributes: FileAttributes::HIDDEN, ..Default::default() };
+    let dated = FileBasicInformation { creation_time: FileTime(1 << 56), ..Default::default() };
+    let cases = [
+        (CompletionFilter::SIZE, (Class::END_OF_FILE, 100_u64.to_le_bytes().to_vec())),
+        (CompletionFilter::ATTRIBUTES, basic(hidden)),
+        (CompletionFilter::CREATION, basic(dated)),
+    ];
+    let mut watchers = Vec::new();
+    for (number, (filter, (class, buffer))) in cases.into_iter().enumerate() {
+        let mut watcher = WireClient::on_share(&node, "data").await;
+        let dir = directory(&mut watcher, "", CreateOptions::NONE).await;
+        let file = open_file(&mut client, &number.to_string()).await;
+        waits(&mut watcher, watch(dir, filter)).await;
+        assert_eq!(client.call(info::set(file, class, buffer)).await.0.status, NtStatus::SUCCESS);
+        watchers.push(watcher);
+    }
+    for (number, watcher) in watchers.iter_mut().enumerate() {
+        assert_eq!(next_changes(watcher).await, [(FileAction::MODIFIED, number.to_string())]);
+    }
+}
+
+#[tokio::test]
+async fn writes_to_an_open_file_share_log_entries_and_are_reported_again_and_again() {
+    const WRITES: u64 = 200;
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let mut watcher = WireClient::on_share(&node, "data").await;
+    let dir = directory(&mut watcher, "d", CreateOptions::NONE).await;
+    let file = open_file(&mut client, r"d\log").await;
+    let expected = [(FileAction::MODIFIED, "log".to_owned())];
+    for writes in [1, WRITES] {
+        waits(&mut watcher, watch(dir, CompletionFilter::LAST_WRITE)).await;
+        let before = cluster.applied();
+        for _ in 0..writes {
+            write(&mut client, file).await;
+        }
+        assert_eq!(next_changes(&mut watcher).await, expected);
+        assert!(cluster.applied() - before < WRITES / 2);
+    }
 }

@@ -61,8 +61,12 @@ pub struct Descriptor {
     unsynced: Arc<UnsyncedWrites>,
     /// Clients that cache the listing of the file's directory may have to be notified of changes.
     listed: AtomicBool,
-    /// Changes made through the open of which watches on the directory were not notified.
+    /// Changes made through the open, which its end reports to watches on the directory.
     changed: AtomicU32,
+    /// Changes made since the last report while the open lasts.
+    unreported: AtomicU32,
+    /// The open is queued for a report of `unreported`.
+    report_is_queued: AtomicBool,
 }
 
 /// A use of a descriptor, or of the room reserved for one.
@@ -150,7 +154,17 @@ impl Descriptor {
         let listed = AtomicBool::new(open.generation > 1);
         let (all, unsynced) = (Arc::clone(all), Arc::default());
         let opening = Semaphore::new(1);
-        Descriptor { all, open, number, opening, unsynced, listed, changed: AtomicU32::new(0) }
+        Descriptor {
+            all,
+            open,
+            number,
+            opening,
+            unsynced,
+            listed,
+            changed: AtomicU32::new(0),
+            unreported: AtomicU32::new(0),
+            report_is_queued: AtomicBool::new(false),
+        }
     }
 
     /// Records that the storage has changed the file's data, and whether the change is stable. Must
@@ -179,10 +193,25 @@ impl Descriptor {
         self.listed.load(Ordering::Acquire)
     }
 
-    /// Records what the storage has changed, for watches on the directory. They are notified when
-    /// the open ends ([MS-FSA] 2.1.5.5). Must be called as early as [`Descriptor::note_change`].
+    /// Records what the storage has changed, for watches on the directory. Must be called before the
+    /// operation leaves the gate, but after the change: a report may follow at any moment.
     pub fn note_changed(&self, changed: CompletionFilter) {
         self.changed.fetch_or(changed.0, Ordering::AcqRel);
+        self.unreported.fetch_or(changed.0, Ordering::SeqCst);
+    }
+
+    /// True if there are changes to report and the open is not queued for that. The caller then has
+    /// to queue it.
+    pub fn claim_report(&self) -> bool {
+        self.unreported.load(Ordering::SeqCst) != 0
+            && !self.report_is_queued.swap(true, Ordering::SeqCst)
+    }
+
+    /// Takes the changes since the last report, as the open leaves the queue. The end of the open
+    /// reports them once more ([MS-FSA] 2.1.5.5).
+    pub fn take_unreported(&self) -> CompletionFilter {
+        self.report_is_queued.store(false, Ordering::SeqCst);
+        CompletionFilter(self.unreported.swap(0, Ordering::SeqCst))
     }
 
     /// Takes the recorded changes. The caller has to notify the watches.

@@ -19,10 +19,10 @@ pub(super) async fn set(
     need(open, AccessMask::WRITE_ATTRIBUTES)?;
     check(open, &information)?;
     let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    open.descriptor.note_changed(changes(&information));
     let before = open.state.lock().held_times;
     let held = before.after(information.last_write_time, information.change_time);
     let done = carry_out(&*file, &information, held.change, open.stable_writes).await;
+    open.descriptor.note_changed(changes(&information));
     if done.is_ok() {
         open.state.lock().held_times = held;
     }

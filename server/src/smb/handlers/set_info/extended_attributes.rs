@@ -20,9 +20,9 @@ pub(super) async fn set(
     need(open, AccessMask::WRITE_EA)?;
     let attributes = extended_attributes::parse(list)?;
     let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    open.descriptor.note_changed(CompletionFilter::EA | CompletionFilter::ATTRIBUTES);
     let change = carry_out(&*file, attributes, open.stable_writes);
     let done = held_times::keep(open, &*file, change).await;
+    open.descriptor.note_changed(CompletionFilter::EA | CompletionFilter::ATTRIBUTES);
     file.leave().await?;
     done?;
     Ok(())

@@ -17,6 +17,7 @@ use holdfast_proto::types::AccessMask;
 use holdfast_proto::wire::Reader;
 
 use crate::node::caching::break_wait;
+use crate::node::change_notify;
 use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::audit;
@@ -34,15 +35,15 @@ pub async fn handle(
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     let path = audit::path_of(&ctx, &open);
-    match request.info_type {
-        InfoType::FILE => set_file(&ctx, &open, &request).await?,
-        InfoType::SECURITY => security::set(&ctx, &open, &request).await?,
+    let result = match request.info_type {
+        InfoType::FILE => set_file(&ctx, &open, &request).await,
+        InfoType::SECURITY => security::set(&ctx, &open, &request).await,
         // Labels and quotas are not supported.
-        InfoType::FILESYSTEM | InfoType::QUOTA => {
-            return Err(NtStatus::NOT_SUPPORTED.into());
-        }
-        _ => return Err(NtStatus::INVALID_PARAMETER.into()),
-    }
+        InfoType::FILESYSTEM | InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
+        _ => Err(NtStatus::INVALID_PARAMETER.into()),
+    };
+    change_notify::schedule_report(&ctx.node, &open);
+    result?;
     if let Some(path) = path {
         audit::note_set_info(&ctx, path, &request);
     }

@@ -38,8 +38,8 @@ pub(super) async fn set(
         return Ok(());
     }
     let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
-    open.descriptor.note_changed(CompletionFilter::SECURITY);
     let done = carry_out(ctx, open, &*file, given, parts).await;
+    open.descriptor.note_changed(CompletionFilter::SECURITY);
     file.leave().await?;
     done
 }
