@@ -155,6 +155,7 @@ macro_rules! for_each_information {
             file::FileRenameInformationEx
             file::FileStandardInformation
             file::FileStreamInformation
+            file::FileValidDataLengthInformation
             filesystem::FileFsAttributeInformation
             filesystem::FileFsDeviceInformation
             filesystem::FileFsFullSizeInformation

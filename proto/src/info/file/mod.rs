@@ -21,6 +21,7 @@ mod position;
 mod rename;
 mod standard;
 mod stream;
+mod valid_data_length;
 
 pub use access::FileAccessInformation;
 pub use alignment::FileAlignmentInformation;
@@ -45,6 +46,7 @@ pub use rename::{
 };
 pub use standard::FileStandardInformation;
 pub use stream::{FileStreamInformation, StreamEntry};
+pub use valid_data_length::FileValidDataLengthInformation;
 
 #[cfg(test)]
 mod tests {

@@ -116,6 +116,10 @@ fn fixed() -> Vec<Sample> {
             "info_file_end_of_file_information",
             FileEndOfFileInformation { end_of_file: 1 << 33 },
         ),
+        sample(
+            "info_file_valid_data_length_information",
+            FileValidDataLengthInformation { valid_data_length: 1 << 33 },
+        ),
         sample("info_file_id_information", id),
         sample(
             "info_file_internal_information",

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetSparse};
 use holdfast_proto::info::file::{
     FileBasicInformation, FileNameInformation, FileRenameInformation,
 };
@@ -21,13 +22,16 @@ use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::set_info::SetInfoRequest;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileTime, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileTime, ShareAccess, Sid,
+    VolumeId,
 };
 use holdfast_proto::wire::{Reader, Writer};
 
 use crate::ports::Cluster;
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
+use crate::smb::tests::rights::user;
+use crate::smb::tests::stream::{ioctl, write};
 use crate::smb::tests::{node, open, open_file};
 use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use crate::vfs::{Vfs, VfsError};
@@ -301,4 +305,132 @@ async fn physical_sectors_have_4096_bytes_and_logical_ones_512() {
     assert_eq!(sizes.physical_bytes_per_sector_for_atomicity, 4096);
     assert_eq!(sizes.physical_bytes_per_sector_for_performance, 4096);
     assert_eq!(sizes.effective_physical_bytes_per_sector_for_atomicity, 4096);
+}
+
+/// Opens or creates a file or directory that all others may open, too.
+pub(super) async fn open_with(
+    client: &mut WireClient,
+    name: &str,
+    desired_access: AccessMask,
+    create_options: CreateOptions,
+) -> FileId {
+    let request = CreateRequest {
+        desired_access,
+        create_options,
+        share_access: ShareAccess(7),
+        create_disposition: CreateDisposition::OPEN_IF,
+        ..open(name)
+    };
+    let (header, response) = client.call(request).await;
+    let Response::Create(created) = response else { panic!("{name}: {:?}", header.status) };
+    created.file_id
+}
+
+#[tokio::test]
+async fn administrators_can_set_the_valid_data_length_within_a_plain_file() {
+    let (node, cluster) = node();
+    let request = |file_id, length: i64| {
+        set(file_id, Class::VALID_DATA_LENGTH, length.to_le_bytes().to_vec())
+    };
+    let mut admin = user(&node, &cluster, "admin", vec![Sid::administrators()]).await;
+    let file = open_file(&mut admin, "f").await;
+    write(&mut admin, file, 0, b"data").await;
+    let reading = open_with(&mut admin, "f", AccessMask::READ_DATA, CreateOptions::NONE).await;
+    let dir = open_with(&mut admin, "d", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE).await;
+    let stream = open_file(&mut admin, "d:stream").await;
+    let sparse = open_file(&mut admin, "sparse").await;
+    ioctl(&mut admin, sparse, CtlCode::SET_SPARSE, SetSparse { sparse: true }.to_bytes()).await;
+    for (request, expected) in [
+        (request(file, 4), NtStatus::SUCCESS),
+        (request(stream, 0), NtStatus::SUCCESS),
+        (request(file, 5), NtStatus::INVALID_PARAMETER),
+        (request(file, -1), NtStatus::INVALID_PARAMETER),
+        (request(dir, 0), NtStatus::INVALID_PARAMETER),
+        (request(sparse, 0), NtStatus::INVALID_PARAMETER),
+        (request(reading, 4), NtStatus::ACCESS_DENIED),
+        (set(file, Class::VALID_DATA_LENGTH, vec![0; 7]), NtStatus::INFO_LENGTH_MISMATCH),
+    ] {
+        assert_eq!(admin.call(request.clone()).await.0.status, expected, "{request:?}");
+    }
+    let mut client = WireClient::on_share(&node, "data").await;
+    let own = open_file(&mut client, "own").await;
+    assert_eq!(client.call(request(own, 0)).await.0.status, NtStatus::PRIVILEGE_NOT_HELD);
+}
+
+#[tokio::test]
+async fn setting_file_system_information_is_refused_by_class() {
+    use FileSystemInformationClass as FsClass;
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let reading = open_with(&mut client, "f", AccessMask::READ_DATA, CreateOptions::NONE).await;
+    for (file_id, class, length, expected) in [
+        (file, FsClass::SECTOR_SIZE, 64, NtStatus::INVALID_INFO_CLASS),
+        (file, FsClass::VOLUME, 64, NtStatus::INVALID_INFO_CLASS),
+        (file, FsClass(99), 64, NtStatus::INVALID_INFO_CLASS),
+        (file, FsClass::LABEL, 64, NtStatus::NOT_SUPPORTED),
+        (file, FsClass::CONTROL, 48, NtStatus::INVALID_PARAMETER),
+        (file, FsClass::CONTROL, 47, NtStatus::INFO_LENGTH_MISMATCH),
+        (file, FsClass::OBJECT_ID, 64, NtStatus::INVALID_PARAMETER),
+        (file, FsClass::OBJECT_ID, 63, NtStatus::INVALID_INFO_CLASS),
+        (reading, FsClass::CONTROL, 48, NtStatus::ACCESS_DENIED),
+    ] {
+        let request = SetInfoRequest {
+            info_type: InfoType::FILESYSTEM,
+            ..set(file_id, Class(class.0), vec![0; length])
+        };
+        assert_eq!(client.call(request).await.0.status, expected, "{class:?} {length}");
+    }
+}
+
+#[tokio::test]
+async fn setting_a_short_name_is_refused_with_the_reason() {
+    let (node, cluster) = node();
+    let request = |file_id, name: &str| {
+        set(file_id, Class::SHORT_NAME, encoded(&FileNameInformation { name: name.to_owned() }))
+    };
+    let mut admin = user(&node, &cluster, "admin", vec![Sid::administrators()]).await;
+    let file = open_file(&mut admin, "f").await;
+    let stream = open_file(&mut admin, "f:stream").await;
+    let reading = open_with(&mut admin, "f", AccessMask::READ_DATA, CreateOptions::NONE).await;
+    let doomed =
+        open_with(&mut admin, "g", AccessMask::FILE_ALL, CreateOptions::DELETE_ON_CLOSE).await;
+    for (request, expected) in [
+        (request(file, "SHORT.TXT"), NtStatus::SHORT_NAMES_NOT_ENABLED_ON_VOLUME),
+        (request(file, ""), NtStatus::SHORT_NAMES_NOT_ENABLED_ON_VOLUME),
+        (request(file, "\\SHORT"), NtStatus::INVALID_PARAMETER),
+        (request(file, "not short.text"), NtStatus::INVALID_PARAMETER),
+        (request(stream, "SHORT"), NtStatus::INVALID_PARAMETER),
+        (request(reading, "SHORT"), NtStatus::ACCESS_DENIED),
+        (request(doomed, "SHORT"), NtStatus::ACCESS_DENIED),
+        (set(file, Class::QUOTA, vec![0; 64]), NtStatus::NOT_SUPPORTED),
+    ] {
+        assert_eq!(admin.call(request.clone()).await.0.status, expected, "{request:?}");
+    }
+    let mut client = WireClient::on_share(&node, "data").await;
+    let own = open_file(&mut client, "own").await;
+    assert_eq!(client.call(request(own, "SHORT")).await.0.status, NtStatus::PRIVILEGE_NOT_HELD);
+}
+
+#[tokio::test]
+async fn a_stream_cannot_be_renamed_to_a_malformed_name_or_another_type() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let stream = open_file(&mut client, "f:s").await;
+    let dir =
+        open_with(&mut client, "d", AccessMask::FILE_ALL, CreateOptions::DIRECTORY_FILE).await;
+    let too_long = format!(":{}:$DATA", "x".repeat(256));
+    let malformed =
+        [":", "::", "::::", ":t:", ":t:$DATA:", ":t/u", ":t:u:$DATA", ":t:$\\", &too_long];
+    let malformed = malformed.map(|name| (stream, name, NtStatus::INVALID_PARAMETER));
+    for (file_id, name, expected) in malformed.into_iter().chain([
+        (stream, ":t:$OTHER", NtStatus::OBJECT_TYPE_MISMATCH),
+        (stream, ":t:$INDEX_ALLOCATION", NtStatus::OBJECT_TYPE_MISMATCH),
+        (dir, ":t:$DATA", NtStatus::OBJECT_TYPE_MISMATCH),
+        (dir, ":t:$INDEX_ALLOCATION", NtStatus::INVALID_PARAMETER),
+        (dir, "::$DATA", NtStatus::INVALID_PARAMETER),
+        (stream, ":t:$data", NtStatus::SUCCESS),
+    ]) {
+        assert_eq!(client.call(rename(file_id, name, true)).await.0.status, expected, "{name}");
+    }
 }

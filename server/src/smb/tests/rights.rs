@@ -38,7 +38,7 @@ async fn bob(node: &Arc<Node>, cluster: &LocalCluster) -> WireClient {
     user(node, cluster, "bob", Vec::new()).await
 }
 
-async fn user(
+pub(super) async fn user(
     node: &Arc<Node>,
     cluster: &LocalCluster,
     name: &str,

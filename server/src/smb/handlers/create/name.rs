@@ -6,6 +6,11 @@ use crate::node::request::nt_status;
 use crate::vfs::name_rules::{MAX_NAME_BYTES, MAX_NAME_UNITS};
 use crate::vfs::{MAX_DEPTH, NameRefusal, check_name, check_stream_name};
 
+/// The stream type of a file's data ([MS-FSCC] 2.1.5.4).
+pub const DATA_TYPE: &str = "$DATA";
+/// The stream type of a directory's index.
+pub const INDEX_TYPE: &str = "$INDEX_ALLOCATION";
+
 /// Splits a name into the components of a path below a share. The share's root has none. A last
 /// component that begins with a colon is a named stream of the file before it.
 pub fn components(name: &str) -> Result<Vec<String>, NtStatus> {

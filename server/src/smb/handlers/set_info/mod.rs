@@ -3,14 +3,18 @@
 mod basic;
 mod disposition;
 mod extended_attributes;
+mod filesystem;
 pub(super) mod position;
 mod rename;
 mod security;
+mod short_name;
 mod size;
+mod stream_name;
 
 use std::sync::Arc;
 
 use holdfast_proto::NtStatus;
+use holdfast_proto::info::file::FileRenameInformation;
 use holdfast_proto::info::{FileInformationClass as Class, Information};
 use holdfast_proto::msg::set_info::{InfoType, SetInfoRequest, SetInfoResponse};
 use holdfast_proto::types::AccessMask;
@@ -38,8 +42,9 @@ pub async fn handle(
     let result = match request.info_type {
         InfoType::FILE => set_file(&ctx, &open, &request).await,
         InfoType::SECURITY => security::set(&ctx, &open, &request).await,
-        // Labels and quotas are not supported.
-        InfoType::FILESYSTEM | InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
+        InfoType::FILESYSTEM => Err(filesystem::refusal(&open, &request).into()),
+        // Quotas are not supported.
+        InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_PARAMETER.into()),
     };
     change_notify::schedule_report(&ctx.node, &open);
@@ -62,7 +67,12 @@ async fn set_file(
             basic::set(ctx, open, information).await?;
             if listed { break_wait::break_directory_leases(&ctx.node, open).await } else { Ok(()) }
         }
-        Class::RENAME => rename::rename(ctx, open, parse(request)?).await,
+        Class::RENAME => {
+            let information: FileRenameInformation = parse(request)?;
+            need(open, AccessMask::DELETE)?;
+            stream_name::check(&information.name, open.directory)?;
+            rename::rename(ctx, open, information).await
+        }
         Class::LINK => rename::link(ctx, open, parse(request)?).await,
         Class::DISPOSITION => disposition::set(ctx, open, parse(request)?).await,
         Class::DISPOSITION_EX => disposition::set_ex(ctx, open, parse(request)?).await,
@@ -77,7 +87,10 @@ async fn set_file(
         Class::FULL_EA => extended_attributes::set(ctx, open, &request.buffer).await,
         Class::POSITION => position::set_position(ctx, open, parse(request)?).await,
         Class::MODE => position::set_mode(ctx, open, parse(request)?).await,
-        Class::LINK_EX | Class::RENAME_EX | Class::VALID_DATA_LENGTH => {
+        Class::VALID_DATA_LENGTH => size::set_valid_data_length(ctx, open, parse(request)?).await,
+        Class::SHORT_NAME => Err(short_name::refusal(ctx, open, &parse(request)?).into()),
+        // 3.3.5.21.1: [MS-FSCC] lets these classes be set.
+        Class::LINK_EX | Class::RENAME_EX | Class::PIPE | Class::QUOTA => {
             Err(NtStatus::NOT_SUPPORTED.into())
         }
         _ => Err(NtStatus::INVALID_INFO_CLASS.into()),

@@ -1,12 +1,15 @@
-//! FileEndOfFileInformation and FileAllocationInformation ([MS-FSCC] 2.4.13, 2.4.4).
+//! FileEndOfFileInformation, FileAllocationInformation and FileValidDataLengthInformation
+//! ([MS-FSCC] 2.4.14, 2.4.4, 2.4.50).
 
 use holdfast_proto::NtStatus;
-use holdfast_proto::info::file::{FileAllocationInformation, FileEndOfFileInformation};
-use holdfast_proto::types::AccessMask;
+use holdfast_proto::info::file::{
+    FileAllocationInformation, FileEndOfFileInformation, FileValidDataLengthInformation,
+};
+use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::need;
 use crate::node::opens::gate::Io;
-use crate::node::opens::gated_io;
+use crate::node::opens::{descriptors, gated_io};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::held_times;
@@ -41,6 +44,27 @@ pub(super) async fn set_allocation(
         size = size.next_multiple_of(u64::from(cluster.max(1)));
     }
     set(ctx, open, Size::Allocation(size)).await
+}
+
+/// [MS-FSA] 2.1.5.15.15. Programs set the length to spare the file system the writing of zeros. On
+/// Linux, unwritten space reads as zeros without that work, so only the checks remain.
+pub(super) async fn set_valid_data_length(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    information: FileValidDataLengthInformation,
+) -> Result<(), Failure> {
+    need(open, AccessMask::WRITE_DATA)?;
+    // Only administrators have SeManageVolumePrivilege.
+    if !ctx.session.token().is_administrator() {
+        return Err(NtStatus::PRIVILEGE_NOT_HELD.into());
+    }
+    let length = read(information.valid_data_length)?;
+    let stat = descriptors::look(&ctx.node, open).await?;
+    if open.directory || stat.attributes.contains(FileAttributes::SPARSE_FILE) || length > stat.len
+    {
+        return Err(NtStatus::INVALID_PARAMETER.into());
+    }
+    Ok(())
 }
 
 fn read(size: i64) -> Result<u64, NtStatus> {

@@ -1,0 +1,39 @@
+//! FileShortNameInformation ([MS-FSA] 2.1.5.15.14). Short names are computed from the long ones, so
+//! none can be set.
+
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::file::FileNameInformation;
+use holdfast_proto::types::{AccessMask, CreateOptions};
+
+use crate::node::request::RequestContext;
+use crate::node::session::LocalOpen;
+use crate::vfs::short_names::is_short;
+
+/// The status with which the request is refused. The checks are in the order of the specification.
+pub(super) fn refusal(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    information: &FileNameInformation,
+) -> NtStatus {
+    // [MS-SMB2] 3.3.5.21.1.
+    if !open.access.contains(AccessMask::DELETE) {
+        return NtStatus::ACCESS_DENIED;
+    }
+    let place = open.state.lock().place.clone();
+    // An empty name asks to remove the short name.
+    let is_valid = information.name.is_empty() || is_short(&information.name);
+    if !is_valid || open.file == ctx.tree.root.key || place.is_stream() {
+        return NtStatus::INVALID_PARAMETER;
+    }
+    if !open.access.intersects(AccessMask::WRITE_DATA | AccessMask::WRITE_ATTRIBUTES)
+        || open.create_options.contains(CreateOptions::DELETE_ON_CLOSE)
+        || ctx.node.cluster.state().is_deleted_at(open.file, &place)
+    {
+        return NtStatus::ACCESS_DENIED;
+    }
+    // Only administrators have SeRestorePrivilege.
+    if !ctx.session.token().is_administrator() {
+        return NtStatus::PRIVILEGE_NOT_HELD;
+    }
+    NtStatus::SHORT_NAMES_NOT_ENABLED_ON_VOLUME
+}
