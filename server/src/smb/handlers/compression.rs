@@ -22,8 +22,8 @@ pub(super) fn tell(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
 
 /// Accepts only the request to leave a file uncompressed.
 pub(super) fn set(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {
-    // The control code itself demands this access.
-    if !open.access.contains(AccessMask::READ_DATA | AccessMask::WRITE_DATA) {
+    // The control code also names read access, but [MS-FSA] does not demand it.
+    if !open.access.contains(AccessMask::WRITE_DATA) {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
     let asked = CompressionState::decode(&request.input);

@@ -434,3 +434,17 @@ async fn a_stream_cannot_be_renamed_to_a_malformed_name_or_another_type() {
         assert_eq!(client.call(rename(file_id, name, true)).await.0.status, expected, "{name}");
     }
 }
+
+#[tokio::test]
+async fn switching_compression_off_needs_only_write_access() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    for (access, expected) in [
+        (AccessMask::WRITE_DATA, NtStatus::SUCCESS),
+        (AccessMask::READ_DATA, NtStatus::ACCESS_DENIED),
+    ] {
+        let file = open_with(&mut client, "f", access, CreateOptions::NONE).await;
+        let none = Bytes::from_static(&[0, 0]);
+        assert_eq!(ioctl(&mut client, file, CtlCode::SET_COMPRESSION, none).await.0, expected);
+    }
+}
