@@ -10,6 +10,7 @@ use holdfast_proto::types::{AccessMask, CreateOptions, Dialect};
 
 use super::held_times;
 use super::read::check_range;
+use super::set_info::open_mode;
 use crate::limits;
 use crate::node::change_notify;
 use crate::node::opens::gate::Io;
@@ -38,7 +39,7 @@ pub async fn handle(
     let written = put(&ctx, &open, request.offset, request.data, stable).await;
     change_notify::schedule_report(&ctx.node, &open);
     let offset = written?;
-    if through && !stable {
+    if !stable && (through || open_mode::of(&open).contains(CreateOptions::WRITE_THROUGH)) {
         // This also syncs everything that was written before. That may take long, so locks and
         // leases do not wait for it.
         syncs::flush(&ctx.node, &open).await?;

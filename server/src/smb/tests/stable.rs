@@ -6,15 +6,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::FileModeInformation;
+use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
     CloseRequest, CreateRequest, FlushRequest, LogoffRequest, TreeDisconnectRequest, WriteRequest,
 };
-use holdfast_proto::types::{AccessMask, CreateDisposition, FileKey, ShareAccess, VolumeId};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, FileId, FileKey, ShareAccess, VolumeId,
+};
 
 use crate::node::Node;
 use crate::ports::Vfs;
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
+use crate::smb::tests::info::{encoded, open_with, query, set};
 use crate::smb::tests::{open, open_file};
 use crate::vfs::memory::{MemoryVolume, StorageControl};
 
@@ -101,6 +107,65 @@ async fn writes_to_a_continuously_available_share_are_durable_at_once() {
     let (node, control) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = open_file(&mut client, "f").await;
+    let write = WriteRequest { file_id, data: "hello".into(), ..WriteRequest::default() };
+    assert_eq!(client.call(write).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(control.content(file(&control), true).as_deref(), Some(&b"hello"[..]));
+}
+
+async fn mode(client: &mut WireClient, file_id: FileId) -> CreateOptions {
+    let information: FileModeInformation =
+        query(client, file_id, InfoType::FILE, Class::MODE.0).await;
+    CreateOptions(information.mode)
+}
+
+async fn set_mode(client: &mut WireClient, file_id: FileId, mode: CreateOptions) -> NtStatus {
+    let information = FileModeInformation { mode: mode.bits() };
+    client.call(set(file_id, Class::MODE, encoded(&information))).await.0.status
+}
+
+#[tokio::test]
+async fn the_mode_of_an_open_begins_with_the_options_of_its_create() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "fast").await;
+    let through = CreateOptions::WRITE_THROUGH;
+    let unbuffered = CreateOptions::NO_INTERMEDIATE_BUFFERING;
+    let sequential = CreateOptions::SEQUENTIAL_ONLY;
+    let deleting = CreateOptions::DELETE_ON_CLOSE;
+    let no_modes = CreateOptions::NON_DIRECTORY_FILE | CreateOptions::SYNCHRONOUS_IO_NONALERT;
+    for (name, initial, after_clearing) in [
+        ("a", through | sequential, CreateOptions::NONE),
+        ("b", through | unbuffered, through | unbuffered),
+        ("c", sequential | deleting, deleting),
+    ] {
+        let file = open_with(&mut client, name, AccessMask::FILE_ALL, initial | no_modes).await;
+        assert_eq!(mode(&mut client, file).await, initial);
+        assert_eq!(set_mode(&mut client, file, CreateOptions::NONE).await, NtStatus::SUCCESS);
+        assert_eq!(mode(&mut client, file).await, after_clearing);
+    }
+}
+
+#[tokio::test]
+async fn only_write_through_and_sequential_access_can_be_set_as_a_mode() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "fast").await;
+    let file = open_file(&mut client, "f").await;
+    for bit in 0..32 {
+        let option = CreateOptions(1 << bit);
+        let expected = match option {
+            CreateOptions::WRITE_THROUGH | CreateOptions::SEQUENTIAL_ONLY => NtStatus::SUCCESS,
+            _ => NtStatus::INVALID_PARAMETER,
+        };
+        assert_eq!(set_mode(&mut client, file, option).await, expected, "{option:?}");
+    }
+}
+
+#[tokio::test]
+async fn writes_are_durable_at_once_after_the_mode_is_set_to_write_through() {
+    let (node, control) = node();
+    let mut client = WireClient::on_share(&node, "fast").await;
+    let file_id = open_file(&mut client, "f").await;
+    let status = set_mode(&mut client, file_id, CreateOptions::WRITE_THROUGH).await;
+    assert_eq!(status, NtStatus::SUCCESS);
     let write = WriteRequest { file_id, data: "hello".into(), ..WriteRequest::default() };
     assert_eq!(client.call(write).await.0.status, NtStatus::SUCCESS);
     assert_eq!(control.content(file(&control), true).as_deref(), Some(&b"hello"[..]));

@@ -11,6 +11,7 @@ use super::{Answer, extended_attributes, fit, serial_number};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::create::links;
+use crate::smb::handlers::set_info::open_mode;
 use crate::vfs::short_names::short_name;
 use crate::vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
@@ -104,7 +105,7 @@ fn position(open: &LocalOpen) -> FilePositionInformation {
 }
 
 fn mode(open: &LocalOpen) -> FileModeInformation {
-    FileModeInformation { mode: open.state.lock().mode }
+    FileModeInformation { mode: open_mode::of(open).bits() }
 }
 
 async fn all(

@@ -4,6 +4,7 @@ mod basic;
 mod disposition;
 mod extended_attributes;
 mod filesystem;
+pub(super) mod open_mode;
 pub(super) mod position;
 mod rename;
 mod security;

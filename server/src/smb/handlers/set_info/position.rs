@@ -5,12 +5,11 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
+use holdfast_proto::types::CreateOptions;
 
+use super::open_mode;
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
-
-/// The bits of FileModeInformation that can be set.
-const MODE_BITS: u32 = 0x0000_103E;
 
 pub(super) async fn set_position(
     ctx: &RequestContext,
@@ -28,10 +27,8 @@ pub(super) async fn set_mode(
     open: &LocalOpen,
     information: FileModeInformation,
 ) -> Result<(), Failure> {
-    if information.mode & !MODE_BITS != 0 {
-        return Err(NtStatus::INVALID_PARAMETER.into());
-    }
-    open.state.lock().mode = information.mode;
+    let stored = open_mode::to_stored(CreateOptions(information.mode));
+    open.state.lock().mode = stored.ok_or(NtStatus::INVALID_PARAMETER)?;
     keep(ctx, open).await
 }
 
