@@ -3,8 +3,10 @@
 //!
 //! Clients see characters of Unicode's private area instead. macOS and Linux turn them back into the original
 //! ones, because they use the same replacements for names of their own. Windows shows a strange character,
-//! and can open, rename and delete the file. A dot or a space at the end is replaced, too, because programs
-//! on Windows would drop it. Names that clients create are stored as the clients spell them.
+//! and can open, rename and delete the file. Names that clients create are stored as the clients spell them.
+//!
+//! A dot or a space at the end of a name is valid, so clients see it unchanged. macOS and Linux replace it
+//! in their requests all the same, and those find the name, too.
 
 use std::borrow::Cow;
 
@@ -26,7 +28,7 @@ const CHARACTERS: [(char, char); 8] = [
     ('|', '\u{F027}'),
 ];
 
-/// Characters that are replaced only at the end of a name, each with its replacement.
+/// Characters that clients replace only at the end of a name, each with its replacement.
 const AT_THE_END: [(char, char); 2] = [(' ', '\u{F028}'), ('.', '\u{F029}')];
 
 /// Converts a path of the storage to the path that clients see. The name of a stream follows that
@@ -48,17 +50,25 @@ pub fn client_path(path: &str) -> String {
 
 /// Converts a name of the storage to the name that clients see.
 pub fn told(name: &str) -> Cow<'_, str> {
-    let is_plain = !name.ends_with([' ', '.']) && !name.contains(is_reserved);
-    if is_plain || matches!(name, "." | "..") {
+    if !name.contains(is_reserved) {
         return Cow::Borrowed(name);
     }
-    Cow::Owned(replaced(name, |c, at_end| {
+    Cow::Owned(replaced(name, |c, _| {
         if c < ' ' {
             return char::from_u32(CONTROLS + u32::from(c));
         }
-        let end = if at_end { &AT_THE_END[..] } else { &[] };
-        CHARACTERS.iter().chain(end).find(|(is, _)| *is == c).map(|(_, told)| *told)
+        CHARACTERS.iter().find(|(is, _)| *is == c).map(|(_, told)| *told)
     }))
+}
+
+/// The character that clients may send in place of `last`, the last character of a name.
+pub fn replacement_at_end(last: char) -> Option<char> {
+    AT_THE_END.iter().find(|(is, _)| *is == last).map(|(_, replacement)| *replacement)
+}
+
+/// True for the characters that [`replacement_at_end`] returns.
+pub fn is_replacement_at_end(c: char) -> bool {
+    AT_THE_END.iter().any(|(_, replacement)| *replacement == c)
 }
 
 /// Converts a name from a client to the name of the storage for which it may stand. `None` if both would be equal.
@@ -100,13 +110,18 @@ mod tests {
             ("a\\b", "a\u{F026}b"),
             ("why?", "why\u{F025}"),
             ("a\tb", "a\u{F009}b"),
-            ("etc.", "etc\u{F029}"),
-            ("a ", "a\u{F028}"),
-            ("...", "..\u{F029}"),
         ] {
             assert_eq!(told(name), said);
             assert_eq!(check_name(&told(name)), Ok(()));
             assert_eq!(meant(said).as_deref(), Some(name));
+        }
+    }
+
+    #[test]
+    fn a_trailing_dot_or_space_is_shown_unchanged_and_found_by_its_replacement() {
+        for (name, sent) in [("etc.", "etc\u{F029}"), ("a ", "a\u{F028}"), ("...", "..\u{F029}")] {
+            assert_eq!(told(name), name);
+            assert_eq!(meant(sent).as_deref(), Some(name));
         }
     }
 

@@ -35,7 +35,9 @@ impl NameFilter {
         if pattern == "*.*" {
             return NameFilter::default();
         }
-        let mut literals = pattern.split(WILDCARDS).map(folded);
+        // The replacement of a trailing dot or space matches two characters, so it is no literal.
+        let is_variable = |c| WILDCARDS.contains(&c) || foreign_names::is_replacement_at_end(c);
+        let mut literals = pattern.split(is_variable).map(folded);
         NameFilter {
             prefix: literals.next().unwrap_or_default(),
             suffix: literals.next_back().unwrap_or_default(),

@@ -3,7 +3,9 @@
 
 use holdfast_proto::types::fold_char;
 
-/// DOS_STAR: any number of characters, but not the name's last dot.
+use crate::vfs::foreign_names::replacement_at_end;
+
+/// DOS_STAR: any number of characters. If it reaches the name's last dot, it ends with that.
 const DOS_STAR: char = '<';
 /// DOS_QM: any character except a dot; nothing before a dot or at the end.
 const DOS_QM: char = '>';
@@ -17,7 +19,7 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     }
     let mut pattern: Vec<char> = pattern.chars().map(fold_char).collect();
     // Repeated stars mean the same as one.
-    pattern.dedup_by(|b, a| a == b && ['*', DOS_STAR].contains(a));
+    pattern.dedup_by(|b, a| a == b && *a == '*');
     let name: Vec<char> = name.chars().map(fold_char).collect();
     let last_dot = name.iter().rposition(|c| *c == '.');
     // Reached states, as positions in the pattern. Their number limits the work, whatever the
@@ -27,18 +29,22 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     skip_empty(&pattern, &mut reached, &name, 0);
     for (at, c) in name.iter().enumerate() {
         next.fill(false);
+        // Linux and macOS spell a dot or space at the end of a name with another character.
+        let replacement = if at + 1 == name.len() { replacement_at_end(*c) } else { None };
         for (p, _) in reached.iter().enumerate().filter(|(_, on)| **on) {
             match pattern.get(p) {
                 None => {}
                 Some('*') => next[p] = true,
-                Some(&DOS_STAR) if Some(at) == last_dot => {}
+                Some(&DOS_STAR) if Some(at) == last_dot => next[p + 1] = true,
                 Some(&DOS_STAR) => next[p] = true,
                 Some('?') => next[p + 1] = true,
                 Some(&DOS_QM) if *c != '.' => next[p + 1] = true,
                 Some(&DOS_QM) => {}
                 Some(&DOS_DOT) if *c == '.' => next[p + 1] = true,
                 Some(&DOS_DOT) => {}
-                Some(literal) if literal == c => next[p + 1] = true,
+                Some(literal) if literal == c || Some(*literal) == replacement => {
+                    next[p + 1] = true
+                }
                 Some(_) => {}
             }
         }
@@ -86,6 +92,8 @@ mod tests {
             // Clients translate `*.`, `*.???` and `a*.` into such patterns.
             ("<", "a.txt", false),
             ("<", "a", true),
+            ("<", "a.", true),
+            ("<<", "a.txt", true),
             ("<\">>>", "page.html", false),
             ("<\">>>", "page.htm", true),
             ("a<", "ab.c", false),

@@ -134,11 +134,21 @@ async fn a_trailing_dot_is_part_of_the_name() {
     let (node, _) = node();
     let mut client = client_with(&node, "etc.").await;
     assert_eq!(create(&mut client, open("etc")).await, Err(NtStatus::OBJECT_NAME_NOT_FOUND));
-    // Windows programs would drop the dot, and not find the file.
-    let listed = names(&mut client, "*").await;
-    assert_eq!(listed, ["etc\u{F029}"]);
-    for name in ["ETC.", &listed[0]] {
+    // Linux and macOS send a replacement for a dot at the end.
+    let replaced = "etc\u{F029}";
+    for pattern in ["*", "etc.", "e*.", "et?\"", replaced, "e*\u{F029}"] {
+        assert_eq!(names(&mut client, pattern).await, ["etc."], "{pattern}");
+    }
+    for name in ["ETC.", replaced, &short_name("etc.").expect("a short name")] {
         let file_id = create(&mut client, open(name)).await.expect(name);
         close(&mut client, file_id).await;
     }
+}
+
+#[tokio::test]
+async fn the_dos_star_consumes_the_last_dot_of_a_name() {
+    let (node, _) = node();
+    let mut client = client_with(&node, "a.b.txt").await;
+    assert_eq!(names(&mut client, "<txt").await, ["a.b.txt"]);
+    assert_eq!(names(&mut client, "<xt").await, Vec::<String>::new());
 }
