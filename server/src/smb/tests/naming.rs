@@ -152,3 +152,85 @@ async fn the_dos_star_consumes_the_last_dot_of_a_name() {
     assert_eq!(names(&mut client, "<txt").await, ["a.b.txt"]);
     assert_eq!(names(&mut client, "<xt").await, Vec::<String>::new());
 }
+
+/// Sends a CREATE, and closes its open again.
+async fn try_create(
+    client: &mut WireClient,
+    name: &str,
+    create_disposition: CreateDisposition,
+    create_options: CreateOptions,
+) -> Result<(), NtStatus> {
+    let request = CreateRequest { create_disposition, create_options, ..open(name) };
+    let file_id = create(client, request).await?;
+    close(client, file_id).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_directory_is_created_and_opened_by_the_name_of_its_index() {
+    use CreateDisposition as Disposition;
+    let (node, _) = node();
+    let mut client = client_with(&node, "file").await;
+    for (name, disposition, expected) in [
+        ("d::$INDEX_ALLOCATION", Disposition::CREATE, Ok(())),
+        ("d:$i30:$index_allocation", Disposition::OPEN, Ok(())),
+        (r"d::$INDEX_ALLOCATION\f", Disposition::CREATE, Ok(())),
+        (r"d:$I30\f", Disposition::OPEN, Ok(())),
+        (r"d\f", Disposition::OPEN, Ok(())),
+        ("::$INDEX_ALLOCATION", Disposition::OPEN, Ok(())),
+        ("d:other:$INDEX_ALLOCATION", Disposition::OPEN, Err(NtStatus::INVALID_PARAMETER)),
+        ("e::$INDEX_ALLOCATION", Disposition::OVERWRITE_IF, Err(NtStatus::INVALID_PARAMETER)),
+        ("file::$INDEX_ALLOCATION", Disposition::OPEN, Err(NtStatus::NOT_A_DIRECTORY)),
+        ("file::$INDEX_ALLOCATION", Disposition::CREATE, Err(NtStatus::OBJECT_NAME_COLLISION)),
+        (r"..::$INDEX_ALLOCATION\f", Disposition::OPEN, Err(NtStatus::OBJECT_PATH_SYNTAX_BAD)),
+    ] {
+        let result = try_create(&mut client, name, disposition, CreateOptions::NONE).await;
+        assert_eq!(result, expected, "{name}");
+    }
+    assert_eq!(names(&mut client, "*").await, ["d", "file"]);
+}
+
+#[tokio::test]
+async fn a_trailing_backslash_names_only_directories() {
+    use CreateDisposition as Disposition;
+    let (node, _) = node();
+    let mut client = client_with(&node, "file").await;
+    let invalid = Err(NtStatus::OBJECT_NAME_INVALID);
+    for (name, disposition, options, expected) in [
+        (r"new\", Disposition::CREATE, CreateOptions::NON_DIRECTORY_FILE, invalid),
+        (r"new\", Disposition::OPEN_IF, CreateOptions::NONE, invalid),
+        (r"new\", Disposition::OPEN, CreateOptions::NONE, Err(NtStatus::OBJECT_NAME_NOT_FOUND)),
+        (r"file\", Disposition::OVERWRITE, CreateOptions::NONE, invalid),
+        (
+            r"file\",
+            Disposition::OPEN,
+            CreateOptions::DIRECTORY_FILE,
+            Err(NtStatus::NOT_A_DIRECTORY),
+        ),
+        (r"d\", Disposition::CREATE, CreateOptions::DIRECTORY_FILE, Ok(())),
+        (r"d\", Disposition::OPEN, CreateOptions::NONE, Ok(())),
+        (r"d\", Disposition::OPEN, CreateOptions::NON_DIRECTORY_FILE, invalid),
+    ] {
+        let result = try_create(&mut client, name, disposition, options).await;
+        assert_eq!(result, expected, "{name} {disposition:?} {options:?}");
+    }
+    assert_eq!(names(&mut client, "*").await, ["d", "file"]);
+}
+
+#[tokio::test]
+async fn a_name_of_more_than_255_characters_is_invalid() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    for (name, expected) in [
+        ("x".repeat(255), Ok(())),
+        ("x".repeat(256), Err(NtStatus::OBJECT_NAME_INVALID)),
+        (format!("f:{}", "x".repeat(256)), Err(NtStatus::OBJECT_NAME_INVALID)),
+        // Valid names that the storage has no room for.
+        ("語".repeat(100), Err(NtStatus::NAME_TOO_LONG)),
+        (format!("f:{}", "x".repeat(255)), Err(NtStatus::NAME_TOO_LONG)),
+    ] {
+        let result =
+            try_create(&mut client, &name, CreateDisposition::CREATE, CreateOptions::NONE).await;
+        assert_eq!(result, expected, "{name}");
+    }
+}

@@ -3,51 +3,109 @@
 use holdfast_proto::NtStatus;
 
 use crate::node::request::nt_status;
-use crate::vfs::name_rules::{MAX_NAME_BYTES, MAX_NAME_UNITS};
+use crate::vfs::name_rules::{MAX_NAME_BYTES, MAX_NAME_UNITS, MAX_STREAM_NAME};
 use crate::vfs::{MAX_DEPTH, NameRefusal, check_name, check_stream_name};
 
 /// The stream type of a file's data ([MS-FSCC] 2.1.5.4).
 pub const DATA_TYPE: &str = "$DATA";
 /// The stream type of a directory's index.
 pub const INDEX_TYPE: &str = "$INDEX_ALLOCATION";
+/// Stream name of a directory's index.
+const INDEX_NAME: &str = "$I30";
+/// Suffixes with which a directory on the way to a file may be named ([MS-FSA] 2.1.5.1, phase 6).
+const DIRECTORY_SUFFIXES: [&str; 3] = [":$I30", "::$INDEX_ALLOCATION", ":$I30:$INDEX_ALLOCATION"];
 
-/// Splits a name into the components of a path below a share. The share's root has none. A last
-/// component that begins with a colon is a named stream of the file before it.
-pub fn components(name: &str) -> Result<Vec<String>, NtStatus> {
-    if name.is_empty() {
-        return Ok(Vec::new());
-    }
+/// What the end of a name says about the kind of its object ([MS-FSA] 2.1.5.1, phase 7).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NameEnding {
+    /// The name may denote a file or a directory.
+    Plain,
+    /// A trailing backslash, which only the name of a directory may have.
+    Backslash,
+    /// A named stream, or the file's own data as `file::$DATA`.
+    DataStream,
+    /// `::$INDEX_ALLOCATION`, which requests a directory as FILE_DIRECTORY_FILE does.
+    DirectoryIndex,
+}
+
+/// A valid name of a CREATE.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ParsedName {
+    /// Components of the path below a share. The share's root has none. A last component that
+    /// begins with a colon is a named stream of the file before it.
+    pub components: Vec<String>,
+    pub ending: NameEnding,
+}
+
+/// Parses and checks the name of a CREATE.
+pub fn parse(name: &str) -> Result<ParsedName, NtStatus> {
     if name.starts_with('\\') {
         // 3.3.5.9: a name must not begin with a separator.
         return Err(NtStatus::INVALID_PARAMETER);
     }
-    let last = name.rfind('\\').map_or(0, |separator| separator + 1);
-    let (path, stream) = match name[last..].find(':') {
-        Some(colon) => (&name[..last + colon], stream(&name[last + colon..])?),
-        // A separator at the end does not change the meaning.
-        None => (name.strip_suffix('\\').unwrap_or(name), None),
-    };
+    let (path, ending, stream) = split_ending(name)?;
     let mut components = Vec::new();
     if !path.is_empty() {
-        components.extend(path.split('\\').map(str::to_owned));
+        components.extend(path.split('\\').map(|part| without_directory_suffix(part).to_owned()));
     }
     if components.len() > MAX_DEPTH {
         return Err(NtStatus::OBJECT_NAME_INVALID);
     }
     check_dots(&components)?;
     for component in &components {
-        check_name(component).map_err(|refusal| refused(component, refusal))?;
+        check_name(component).map_err(|refusal| refused(component, refusal, MAX_NAME_BYTES))?;
     }
     components.extend(stream);
-    Ok(components)
+    Ok(ParsedName { components, ending })
 }
 
-/// The status for a refused name. A name with few enough characters may still be too long for the
-/// storage, which counts bytes. Users only learn that it is too long, so the log says by how much.
-fn refused(name: &str, refusal: NameRefusal) -> NtStatus {
-    let characters = name.encode_utf16().count();
-    if refusal == NameRefusal::TooLong && characters <= MAX_NAME_UNITS {
-        let (bytes, most) = (name.len(), MAX_NAME_BYTES);
+/// The components of a name that is to be given to a file, as in [`ParsedName`].
+pub fn components(name: &str) -> Result<Vec<String>, NtStatus> {
+    let parsed = parse(name)?;
+    match parsed.ending {
+        NameEnding::DirectoryIndex => Err(NtStatus::OBJECT_NAME_INVALID),
+        _ => Ok(parsed.components),
+    }
+}
+
+/// Splits a name into the path of a file, the kind of its ending, and the named stream if it has
+/// one.
+fn split_ending(name: &str) -> Result<(&str, NameEnding, Option<String>), NtStatus> {
+    if let Some(path) = name.strip_suffix('\\') {
+        return Ok((path, NameEnding::Backslash, None));
+    }
+    let last = name.rfind('\\').map_or(0, |separator| separator + 1);
+    let Some(colon) = name[last..].find(':') else { return Ok((name, NameEnding::Plain, None)) };
+    let (path, suffix) = name.split_at(last + colon);
+    match suffix[1..].split_once(':') {
+        Some((index, stream_type)) if stream_type.eq_ignore_ascii_case(INDEX_TYPE) => {
+            if !index.is_empty() && !index.eq_ignore_ascii_case(INDEX_NAME) {
+                return Err(NtStatus::INVALID_PARAMETER);
+            }
+            Ok((path, NameEnding::DirectoryIndex, None))
+        }
+        _ => Ok((path, NameEnding::DataStream, stream(suffix)?)),
+    }
+}
+
+fn without_directory_suffix(component: &str) -> &str {
+    let (name, suffix) = component.split_at(component.find(':').unwrap_or(component.len()));
+    let is_known = DIRECTORY_SUFFIXES.iter().any(|known| known.eq_ignore_ascii_case(suffix));
+    if is_known { name } else { component }
+}
+
+/// The status for a refused name of a file, or of a stream without its colon.
+///
+/// More than 255 characters make a name invalid ([MS-FSCC] 2.1.5). A valid name may still be too
+/// long for the storage, which counts bytes. Users only learn that it is too long, so the log says
+/// by how much.
+fn refused(name: &str, refusal: NameRefusal, most: usize) -> NtStatus {
+    if refusal == NameRefusal::TooLong {
+        let characters = name.encode_utf16().count();
+        if characters > MAX_NAME_UNITS {
+            return NtStatus::OBJECT_NAME_INVALID;
+        }
+        let bytes = name.len();
         tracing::info!(
             name,
             characters,
@@ -78,11 +136,6 @@ fn check_dots(components: &[String]) -> Result<(), NtStatus> {
     if resolved { Ok(()) } else { Err(NtStatus::INVALID_PARAMETER) }
 }
 
-/// True if the name refers to data: a stream, or the file's own data as `file::$DATA`.
-pub fn means_data(name: &str) -> bool {
-    name.rsplit('\\').next().is_some_and(|last| last.contains(':'))
-}
-
 /// Parses `:name` or `:name:$DATA` as `:name`, and `::$DATA` as the file's own data. Other types of
 /// streams are not supported.
 pub fn stream(text: &str) -> Result<Option<String>, NtStatus> {
@@ -94,7 +147,8 @@ pub fn stream(text: &str) -> Result<Option<String>, NtStatus> {
         Some(colon) if text[colon..].eq_ignore_ascii_case(":$DATA") => &text[..colon],
         Some(_) => return Err(NtStatus::OBJECT_NAME_INVALID),
     };
-    check_stream_name(stream).map_err(nt_status::of_name_refusal)?;
+    let name = stream.strip_prefix(':').unwrap_or(stream);
+    check_stream_name(stream).map_err(|refusal| refused(name, refusal, MAX_STREAM_NAME))?;
     Ok(Some(stream.to_owned()))
 }
 
@@ -115,7 +169,9 @@ mod tests {
         assert_eq!(components("a\\b:s").unwrap(), ["a", "b", ":s"]);
         assert_eq!(components("b:\x05S?*:$dAtA").unwrap(), ["b", ":\x05S?*"]);
         assert_eq!(components(":s").unwrap(), [":s"]);
-        assert!(means_data("a\\b::$DATA") && means_data("b:s") && !means_data("a:s\\b"));
+        for name in ["a\\b::$DATA", "b:s", "b:$I30"] {
+            assert_eq!(parse(name).unwrap().ending, NameEnding::DataStream, "{name}");
+        }
     }
 
     #[test]

@@ -176,6 +176,9 @@ pub(super) async fn existing(
 ) -> Result<Attempt, Failure> {
     let terms = &plan.terms;
     check_kind(leaf.stat.kind, terms)?;
+    if leaf.stat.kind == FileKind::File {
+        plan.check_name_of_file()?;
+    }
     let found = Found { stat: leaf.stat, place: places::child(&resolved.parent, &leaf.name) };
     if terms.disposition == CreateDisposition::CREATE {
         // Only the cluster knows whether an earlier sending of this request has made the file.
@@ -280,6 +283,7 @@ pub(super) fn check_creation(
     if !plan.terms.disposition.creates() {
         return Err(NtStatus::OBJECT_NAME_NOT_FOUND.into());
     }
+    plan.check_name_of_file()?;
     check_share_addition(&ctx.tree)?;
     let attributes = plan.terms.file_attributes;
     if attributes.contains(FileAttributes::READONLY)

@@ -5,6 +5,7 @@ use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileAttributes};
 
+use super::name::NameEnding;
 use crate::vfs::KEPT_ATTRIBUTES;
 
 /// Options that are refused because they have no meaning. Other unknown ones are ignored, as
@@ -41,10 +42,8 @@ pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
     }
     let (options, disposition) = (request.create_options, request.create_disposition);
     let directory = options.contains(CreateOptions::DIRECTORY_FILE);
-    let misfit = directory
-        && (options.contains(CreateOptions::NON_DIRECTORY_FILE)
-            || disposition.overwrites()
-            || request.file_attributes.contains(FileAttributes::TEMPORARY));
+    let misfit =
+        directory && (options.contains(CreateOptions::NON_DIRECTORY_FILE) || needs_file(request));
     if misfit
         || options.intersects(NO_OPTIONS)
         || disposition.0 > CreateDisposition::OVERWRITE_IF.0
@@ -69,6 +68,27 @@ pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
         return Err(NtStatus::ACCESS_DENIED);
     }
     Ok(())
+}
+
+/// Refuses parameters that contradict the end of the name.
+pub fn check_ending(request: &CreateRequest, ending: NameEnding) -> Result<(), NtStatus> {
+    let options = request.create_options;
+    match ending {
+        NameEnding::Backslash if options.contains(CreateOptions::NON_DIRECTORY_FILE) => {
+            Err(NtStatus::OBJECT_NAME_INVALID)
+        }
+        NameEnding::DataStream if options.contains(CreateOptions::DIRECTORY_FILE) => {
+            Err(NtStatus::NOT_A_DIRECTORY)
+        }
+        NameEnding::DirectoryIndex if needs_file(request) => Err(NtStatus::INVALID_PARAMETER),
+        _ => Ok(()),
+    }
+}
+
+/// True for a disposition or an attribute that no directory can have.
+fn needs_file(request: &CreateRequest) -> bool {
+    request.create_disposition.overwrites()
+        || request.file_attributes.contains(FileAttributes::TEMPORARY)
 }
 
 /// The effective DesiredAccess, with generic rights replaced by specific ones. MAXIMUM_ALLOWED

@@ -16,6 +16,7 @@ use holdfast_proto::types::{
     LeaseState, OplockLevel, SessionId, Sid,
 };
 
+use super::name::{NameEnding, ParsedName};
 use super::rights::Granted;
 use super::{app_instance, name, parameters, privileges};
 use crate::node::session::Tree;
@@ -59,6 +60,7 @@ pub struct OpenPlan {
     pub name: String,
     /// Components of the path; none for the share's root.
     pub components: Vec<String>,
+    pub ending: NameEnding,
     pub terms: OpenTerms,
     /// The effective DesiredAccess, with MAXIMUM_ALLOWED if that was requested.
     pub desired: AccessMask,
@@ -73,6 +75,16 @@ impl OpenPlan {
     pub fn stream(&self) -> Option<(&str, &[String])> {
         let (last, above) = self.components.split_last()?;
         is_stream(last).then_some((last, above))
+    }
+
+    /// Refuses a name with a trailing backslash for a file, which exists or is to be created. With
+    /// FILE_DIRECTORY_FILE, other rules apply ([MS-FSA] 2.1.5.1, phase 7).
+    pub fn check_name_of_file(&self) -> Result<(), NtStatus> {
+        let wants_directory = self.terms.create_options.contains(CreateOptions::DIRECTORY_FILE);
+        if self.ending == NameEnding::Backslash && !wants_directory {
+            return Err(NtStatus::OBJECT_NAME_INVALID);
+        }
+        Ok(())
     }
 
     /// True if the open can only serve to delete or rename a name, or to read metadata.
@@ -154,7 +166,7 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
     if let Some(reconnect) = reconnect(request, asker) {
         return Ok(Plan::Reconnect(Box::new(reconnect)));
     }
-    let components = name::components(&request.name)?;
+    let ParsedName { components, ending } = name::parse(&request.name)?;
     let privileges = match asker.administrator {
         true => privileges::of_administrator(request, tree.maximal_access),
         false => AccessMask::NONE,
@@ -162,10 +174,7 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
     let desired = parameters::desired_access(request, privileges)?;
     parameters::check(request)?;
     let access = granted_access(desired, tree.maximal_access, privileges)?;
-    let means_data = name::means_data(&request.name);
-    if means_data && request.create_options.contains(CreateOptions::DIRECTORY_FILE) {
-        return Err(NtStatus::NOT_A_DIRECTORY);
-    }
+    parameters::check_ending(request, ending)?;
     let durable = contexts.durable_request_v2.as_ref();
     let durable_v1 = contexts.durable_request.is_some() && asks_to_keep(request, asker);
     let terms = OpenTerms {
@@ -178,7 +187,7 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
         share_access: request.share_access,
         disposition: request.create_disposition,
         create_options_raw: request.create_options,
-        create_options: effective_options(request.create_options, tree, means_data),
+        create_options: effective_options(request.create_options, tree, ending),
         file_attributes: request.file_attributes & KEPT_ATTRIBUTES,
         durability: match durable_v1 {
             true => Durability::Durable { timeout_millis: DURABLE_V1_MILLIS },
@@ -211,7 +220,7 @@ pub fn plan(request: &CreateRequest, asker: &Asker<'_>, tree: &Tree) -> Result<P
         apple: contexts.apple,
     };
     let name = request.name.clone();
-    let plan = OpenPlan { name, components, terms, desired, privileges, new_file, answers };
+    let plan = OpenPlan { name, components, ending, terms, desired, privileges, new_file, answers };
     Ok(Plan::Open(Box::new(plan)))
 }
 
@@ -238,7 +247,7 @@ fn reconnect(request: &CreateRequest, asker: &Asker<'_>) -> Option<ReconnectPlan
         persistent,
         lease: contexts.lease.as_ref().filter(|_| asker.leasing).map(read_lease),
         // No file has an invalid name, so the path then matches no open.
-        components: name::components(&request.name).unwrap_or_default(),
+        components: name::parse(&request.name).map(|name| name.components).unwrap_or_default(),
         answers,
     })
 }
@@ -274,16 +283,19 @@ fn granted_access(
 }
 
 /// CreateOptions with those that the server forces. A continuously available share forces
-/// write-through (3.3.5.9). A name that refers to data excludes directories.
-fn effective_options(raw: CreateOptions, tree: &Tree, means_data: bool) -> CreateOptions {
+/// write-through (3.3.5.9). A stream type in the name decides between file and directory.
+fn effective_options(raw: CreateOptions, tree: &Tree, ending: NameEnding) -> CreateOptions {
     let mut options = raw;
     if tree.settings.continuously_available {
         options |= CreateOptions::WRITE_THROUGH;
     }
-    if means_data {
-        options |= CreateOptions::NON_DIRECTORY_FILE;
+    match ending {
+        NameEnding::DataStream => options | CreateOptions::NON_DIRECTORY_FILE,
+        NameEnding::DirectoryIndex => {
+            options.without(CreateOptions::NON_DIRECTORY_FILE) | CreateOptions::DIRECTORY_FILE
+        }
+        NameEnding::Plain | NameEnding::Backslash => options,
     }
-    options
 }
 
 fn is_persistent(flags: DurableHandleFlags) -> bool {
