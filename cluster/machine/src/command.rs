@@ -10,6 +10,7 @@ mod nodes;
 mod place;
 mod recorded_file;
 mod settings;
+mod share_host;
 mod traits;
 
 use core::net::IpAddr;
@@ -27,6 +28,7 @@ pub use nodes::{FenceProof, NodeIdentity};
 pub use place::Place;
 pub use recorded_file::RecordedFile;
 pub use settings::{KerberosKeys, ShareEntry, Timers, UserSettings};
+pub use share_host::{DirectoryLeases, InvalidMode};
 
 /// An open, with the changes made through it that were not reported yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -203,6 +205,11 @@ pub struct ShareSettings {
     pub record_durable_first: bool,
     /// Listings leave out what the user may not read.
     pub hide_unreadable: bool,
+    /// Mode of new files on the host. `None`: what the directory's default ACL gives, and 0600 without one.
+    pub file_mode: Option<u32>,
+    /// Mode of new directories on the host. `None`: what the parent's default ACL gives, and 0700 without one.
+    pub directory_mode: Option<u32>,
+    pub directory_leases: DirectoryLeases,
 }
 
 /// What a node asks the cluster to decide.
@@ -533,6 +540,10 @@ pub enum Command {
     /// files were changed through the open.
     BreakListing {
         open: OpenRef,
+    },
+    /// Breaks all leases on a directory that a program on the host has changed.
+    BreakDirectoryLeases {
+        dir: FileKey,
     },
     /// Takes lease bits back whose grant did not become effective on all nodes.
     WithdrawLease {

@@ -35,6 +35,9 @@ pub const DOMAIN: u32 = 6;
 pub(crate) const RECLAIMED_BY_OLD_NAME: u32 = 7;
 /// The version since which the rename of a directory waits for deletions beneath it, instead of being refused.
 pub const RENAME_AWAITS_DELETIONS: u32 = 8;
+/// The version since which shares have modes for new files and a rule for directory leases, and changes on the host
+/// break these leases.
+pub const HOST_ACCESS: u32 = 9;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -55,6 +58,11 @@ impl Command {
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
             Command::BeginRename { aside: Some(_), .. }
             | Command::BeginRename { link: true, .. } => BY_NAME,
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }
+                if settings.has_host_settings() =>
+            {
+                HOST_ACCESS
+            }
             Command::PutShare { settings, .. }
                 if settings.hide_unreadable || settings.record_durable_first =>
             {
@@ -74,6 +82,7 @@ impl Command {
         match self {
             Command::CloseDisconnected { .. } => 3,
             Command::MarkVolume { .. } => 4,
+            Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,
             Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {
                 DELEGATION

@@ -231,6 +231,9 @@ impl World {
                 Command::Unlock { open, ranges, sequence: None }
             }
             11 => Command::SetDeletePending { open, pending: dice.chance(60) },
+            17 if dice.chance(50) => {
+                Command::BreakDirectoryLeases { dir: self.state.file_of(id).unwrap() }
+            }
             17 => Command::BreakListing { open },
             15..=16 => {
                 Command::AckOplockBreak { open, level: [0, 1, 1, 8, 255][dice.roll(5) as usize] }
@@ -468,6 +471,7 @@ fn found(state: &mut State) {
         follow_links: false,
         record_durable_first: false,
         hide_unreadable: false,
+        ..ShareSettings::default()
     };
     let user = UserSettings {
         name: "user".to_owned(),

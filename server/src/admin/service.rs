@@ -1,6 +1,8 @@
 //! Carries out administrators' requests: checks them, submits commands to the cluster, and reports
 //! the outcome.
 
+mod share_settings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -13,6 +15,7 @@ use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::{Request, Response, Status};
 
+use self::share_settings::{settings_of, share_of};
 use super::monitoring::LogTimes;
 use super::names::{check_group_name, check_share_name, check_user_name};
 use super::pb::admin_server::Admin;
@@ -259,21 +262,7 @@ impl AdminService {
                 CA_TIMEOUT_MILLIS.end()
             )));
         }
-        Ok(ShareSettings {
-            name: share.name,
-            comment: share.comment,
-            volume,
-            path: share.path,
-            continuously_available: share.continuously_available,
-            encrypt: share.encrypt,
-            read_only: share.read_only,
-            ca_timeout_millis: share.ca_timeout_millis,
-            timed: share.timed,
-            accept_unsigned: share.accept_unsigned,
-            follow_links: share.follow_links,
-            record_durable_first: share.record_durable_first,
-            hide_unreadable: share.hide_unreadable,
-        })
+        settings_of(share)
     }
 }
 
@@ -765,23 +754,5 @@ impl Admin for AdminService {
         let volume = VolumeId(request.get_ref().volume);
         let node = &self.membership()?.node;
         doctor::examine_volume(node, volume).await.map(Response::new)
-    }
-}
-
-fn share_of(settings: &ShareSettings) -> pb::Share {
-    pb::Share {
-        name: settings.name.clone(),
-        comment: settings.comment.clone(),
-        volume: settings.volume.0,
-        path: settings.path.clone(),
-        continuously_available: settings.continuously_available,
-        encrypt: settings.encrypt,
-        read_only: settings.read_only,
-        ca_timeout_millis: settings.ca_timeout_millis,
-        timed: settings.timed,
-        accept_unsigned: settings.accept_unsigned,
-        follow_links: settings.follow_links,
-        record_durable_first: settings.record_durable_first,
-        hide_unreadable: settings.hide_unreadable,
     }
 }

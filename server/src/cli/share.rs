@@ -1,10 +1,14 @@
 //! `holdfast share`: manages the shares that clients connect to.
 
+mod host_options;
+
 use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use holdfast_cluster::command::DirectoryLeases;
 use holdfast_proto::types::{FoldedName, VolumeId};
 
+use self::host_options::ModeOption;
 use super::announce::{self, AnnounceArguments};
 use super::argument_values::{client_wait, volume, yes_or_no};
 use super::json::Json;
@@ -12,7 +16,7 @@ use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, RevokeArguments};
 use super::{CommandResult, block_on, folder_access};
-use crate::admin::{AdminError, pb};
+use crate::admin::{AdminClient, AdminError, pb};
 use crate::doctor::mac_metadata;
 use crate::vfs::VolumePath;
 use crate::vfs::local::LocalVolume;
@@ -117,6 +121,12 @@ pub struct AddArguments {
     /// Leave out files and folders that the user may not read when a client lists a folder
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
     hide_unreadable: bool,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
+    file_mode: Option<ModeOption>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::DIRECTORY_MODE_HELP)]
+    directory_mode: Option<ModeOption>,
+    #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
+    directory_leases: Option<DirectoryLeases>,
     /// Seconds for which a persistent handle waits for its client
     #[arg(long, default_value_t = CA_TIMEOUT_MILLIS / 1000, value_name = "SECONDS", value_parser = client_wait)]
     ca_timeout: u64,
@@ -164,6 +174,12 @@ struct Changes {
     /// Leave out files and folders that the user may not read when a client lists a folder. With no, list them
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
     hide_unreadable: Option<bool>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::FILE_MODE_HELP)]
+    file_mode: Option<ModeOption>,
+    #[arg(long, value_name = "MODE", value_parser = ModeOption::parse, help = host_options::DIRECTORY_MODE_HELP)]
+    directory_mode: Option<ModeOption>,
+    #[arg(long, value_name = "WHEN", value_parser = host_options::directory_leases_parser(), help = host_options::DIRECTORY_LEASES_HELP)]
+    directory_leases: Option<DirectoryLeases>,
     /// Offer persistent handles, and answer writes only when they are on disk. With no, do neither
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
     continuously_available: Option<bool>,
@@ -198,6 +214,11 @@ impl Changes {
             follow_links: self.follow_links.unwrap_or(share.follow_links),
             record_durable_first: self.record_durable_first.unwrap_or(share.record_durable_first),
             hide_unreadable: self.hide_unreadable.unwrap_or(share.hide_unreadable),
+            file_mode: self.file_mode.map_or(share.file_mode, ModeOption::setting),
+            directory_mode: self.directory_mode.map_or(share.directory_mode, ModeOption::setting),
+            directory_leases: self
+                .directory_leases
+                .map_or(share.directory_leases, |rule| rule as u32),
             ..share
         }
     }
@@ -257,6 +278,9 @@ async fn add(arguments: AddArguments) -> CommandResult {
         follow_links: arguments.follow_links.unwrap_or(true),
         record_durable_first: arguments.record_durable_first,
         hide_unreadable: arguments.hide_unreadable,
+        file_mode: arguments.file_mode.and_then(ModeOption::setting),
+        directory_mode: arguments.directory_mode.and_then(ModeOption::setting),
+        directory_leases: arguments.directory_leases.unwrap_or_default() as u32,
     };
     let volume = arguments.node.volumes()?.remove(&VolumeId(share.volume));
     let path = share.path.clone();
@@ -265,10 +289,12 @@ async fn add(arguments: AddArguments) -> CommandResult {
     match (added, arguments.follow_links) {
         // Refused as long as a node is not updated. By default, links are then not followed.
         (Err(AdminError::Refused(_)), None) => {
-            client.put_share(pb::Put::Add, pb::Share { follow_links: false, ..share }).await?;
+            let share = pb::Share { follow_links: false, ..share.clone() };
+            client.put_share(pb::Put::Add, share).await?;
         }
         (added, _) => added?,
     }
+    verify_host_options(&mut client, &share).await?;
     println!("Share \"{}\" is added.", arguments.name);
     println!(
         "{}",
@@ -301,8 +327,29 @@ async fn set(arguments: SetArguments) -> CommandResult {
     let mut shares = client.shares().await?.into_iter();
     let share = shares.find(|share| FoldedName::new(&share.name) == meant);
     let share = share.ok_or_else(|| format!("there is no share «{name}»"))?;
-    client.put_share(pb::Put::Change, changes.made_to(share)).await?;
+    let share = changes.made_to(share);
+    client.put_share(pb::Put::Change, share.clone()).await?;
+    verify_host_options(&mut client, &share).await?;
     done(format_args!("Share \"{name}\" is changed, for clients that connect to it from now on."))
+}
+
+/// A node of an earlier release ignores the fields that it does not know, and reports success.
+async fn verify_host_options(client: &mut AdminClient, requested: &pb::Share) -> CommandResult {
+    let options = host_options::describe(requested);
+    if options.is_empty() {
+        return Ok(());
+    }
+    let shares = client.shares().await?;
+    let stored = shares.iter().find(|share| share.name == requested.name);
+    if stored.is_some_and(|stored| host_options::describe(stored) == options) {
+        return Ok(());
+    }
+    Err(format!(
+        "share \"{}\" is stored without {}. Update and restart all nodes, then use `holdfast share set`",
+        requested.name,
+        options.join(", ")
+    )
+    .into())
 }
 
 const COLUMNS: Columns<'static, pb::Share> = &[
@@ -337,7 +384,8 @@ fn options_of(share: &pb::Share) -> Vec<String> {
         (share.hide_unreadable, "hides what a user may not read".to_owned()),
         (share.timed, format!("fenced by time alone: {TIMED_RISK}")),
     ];
-    options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option).collect()
+    let enabled = options.into_iter().filter(|(is_on, _)| *is_on).map(|(_, option)| option);
+    enabled.chain(host_options::describe(share)).collect()
 }
 
 /// A share as JSON. `fencing` is "proof" or "timed", as for `share add`.
@@ -356,6 +404,9 @@ fn record_of(share: &pb::Share) -> Json {
         ("record_durable_first", share.record_durable_first.into()),
         ("hide_unreadable", share.hide_unreadable.into()),
         ("fencing", if share.timed { "timed" } else { "proof" }.into()),
+        ("file_mode", host_options::mode_json(share.file_mode)),
+        ("directory_mode", host_options::mode_json(share.directory_mode)),
+        ("directory_leases", host_options::directory_leases_name(share).into()),
     ])
 }
 
@@ -386,9 +437,22 @@ mod tests {
             follow_links: true,
             record_durable_first: true,
             hide_unreadable: false,
+            file_mode: Some(0o640),
+            directory_mode: None,
+            directory_leases: DirectoryLeases::Always as u32,
         };
         let line = Line::try_parse_from(["set"].iter().chain(words).copied());
         line.ok().map(|line| line.changes.made_to(before))
+    }
+
+    #[test]
+    fn modes_and_directory_leases_are_set_kept_and_reset() {
+        let listed = |words: &[&str]| changed(words).map(|share| host_options::describe(&share));
+        assert_eq!(listed(&["--encrypt"]).unwrap(), ["file mode 0640", "directory leases always"]);
+        let words = ["--file-mode=default", "--directory-mode=770", "--directory-leases=auto"];
+        assert_eq!(listed(&words).unwrap(), ["directory mode 0770"]);
+        assert_eq!(listed(&["--file-mode=0680"]), None);
+        assert_eq!(listed(&["--directory-leases=no"]), None);
     }
 
     #[test]

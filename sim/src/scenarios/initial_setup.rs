@@ -30,6 +30,7 @@ pub async fn set_up(world: &Arc<World>) {
             follow_links: false,
             record_durable_first: false,
             hide_unreadable: false,
+            ..ShareSettings::default()
         },
         replace: false,
     };

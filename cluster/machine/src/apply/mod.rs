@@ -210,6 +210,7 @@ impl<'a> Transition<'a> {
                 self.set_position(*open, *position, *mode)
             }
             Command::BreakListing { open } => self.break_listing(*open),
+            Command::BreakDirectoryLeases { dir } => self.break_directory_leases(*dir),
             Command::BreakSent { life, client_guid, key, epoch } => {
                 self.break_sent(*life, *client_guid, *key, *epoch)
             }

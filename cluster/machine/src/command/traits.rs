@@ -73,6 +73,7 @@ impl Command {
             | Command::AckOplockBreak { .. }
             | Command::BreakForIo { .. }
             | Command::BreakListing { .. }
+            | Command::BreakDirectoryLeases { .. }
             | Command::WithdrawLease { .. }
             | Command::Unlock { .. }
             | Command::WithdrawLock { .. }

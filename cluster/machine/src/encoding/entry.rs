@@ -74,6 +74,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     AckOplockBreak(pb::AckOplockBreak) { open: msg, level: bare },
     BreakForIo(pb::BreakForIo) { open: msg },
     BreakListing(pb::BreakListing) { open: msg },
+    BreakDirectoryLeases(pb::BreakDirectoryLeases) { dir: msg },
     WithdrawLease(pb::WithdrawLease) { client_guid: bare, key: bare, state: bare },
     Lock(pb::Lock) { open: msg, ranges: many, fail_immediately: bare, sequence: opt },
     Unlock(pb::Unlock) { open: msg, ranges: many, sequence: opt },

@@ -31,7 +31,8 @@ record!(NodeIdentity => pb::NodeIdentity {
 record!(ShareSettings => pb::ShareSettings {
     name: bare, comment: bare, volume: bare, path: bare, continuously_available: bare,
     encrypt: bare, read_only: bare, ca_timeout_millis: bare, timed: bare,
-    accept_unsigned: bare, follow_links: bare, record_durable_first: bare, hide_unreadable: bare
+    accept_unsigned: bare, follow_links: bare, record_durable_first: bare, hide_unreadable: bare,
+    file_mode: opt, directory_mode: opt, directory_leases: bare
 });
 record!(ShareEntry => pb::ShareEntry { sid: msg, access: bare, denied: bare });
 record!(UserSettings => pb::UserSettings {

@@ -9,7 +9,9 @@ use holdfast_proto::types::{
 use imbl::OrdMap;
 
 use super::EncodingError;
-use crate::command::{DutyId, EndHow, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule};
+use crate::command::{
+    DirectoryLeases, DutyId, EndHow, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule,
+};
 use crate::log_time::LogTime;
 
 /// A type with a protobuf encoding.
@@ -114,6 +116,16 @@ macro_rules! bytes {
     };
 }
 bytes!(Keytab, KerberosKeys);
+
+impl Encoded for DirectoryLeases {
+    type Pb = u32;
+    fn to_pb(&self) -> u32 {
+        *self as u32
+    }
+    fn from_pb(pb: u32) -> Result<DirectoryLeases, EncodingError> {
+        DirectoryLeases::from_number(pb).ok_or(EncodingError::OutOfRange("directory leases"))
+    }
+}
 
 impl Encoded for NtlmRule {
     type Pb = u32;

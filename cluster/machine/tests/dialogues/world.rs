@@ -200,7 +200,9 @@ impl World {
             "share" => (self.life(words.number("by").unwrap_or(1)), words::put_share(words)),
             "open" | "create" | "reconnect" | "closeall" => self.session_command(words),
             "sent" | "ack" | "withdraw-lease" => self.lease_command(words),
-            "grant" | "fail" | "made" | "duty" | "cancel" => self.node_command(words),
+            "grant" | "fail" | "made" | "duty" | "cancel" | "host-change" => {
+                self.node_command(words)
+            }
             _ => self.open_command(words),
         };
         (self.submit(life, words), command)
@@ -348,6 +350,7 @@ impl World {
                 },
                 place: words::place(words.text("path").unwrap_or("x")),
             },
+            "host-change" => Command::BreakDirectoryLeases { dir: Self::file_word(words) },
             "fail" => Command::FailCreate { intent: IntentId(words.numbered('i')) },
             "made" => Command::EndCreate {
                 intent: IntentId(words.numbered('i')),

@@ -133,6 +133,9 @@ impl LocalMachine {
                 let key = (*key).into();
                 self.of_lease(LeaseId { client_guid: *client_guid, key })
             }
+            Command::BreakDirectoryLeases { dir } => {
+                self.state.file(*dir).map(|_| Concerns { files: vec![*dir], ..Concerns::default() })
+            }
             Command::BeginRename { .. } => self.of_rename(command),
             _ => self.of_open(command),
         }

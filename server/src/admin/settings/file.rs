@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use holdfast_cluster::command::{
-    DomainSettings, KerberosKeys, Keytab, NtlmRule, ShareEntry, ShareSettings, UserSettings,
+    DirectoryLeases, DomainSettings, KerberosKeys, Keytab, NtlmRule, ShareEntry, ShareSettings,
+    UserSettings,
 };
 use holdfast_cluster::state::{GroupRecord, ShareRecord, State, UserRecord};
 use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
@@ -119,6 +120,12 @@ pub(super) struct SharePart {
     hide_unreadable: bool,
     #[serde(default)]
     record_durable_first: bool,
+    #[serde(default, with = "octal", skip_serializing_if = "Option::is_none")]
+    file_mode: Option<u32>,
+    #[serde(default, with = "octal", skip_serializing_if = "Option::is_none")]
+    directory_mode: Option<u32>,
+    #[serde(default, with = "lease_rule", skip_serializing_if = "lease_rule::is_default")]
+    directory_leases: DirectoryLeases,
     /// Kinds of events in the audit log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     audit: Vec<String>,
@@ -319,6 +326,9 @@ impl SharePart {
             follow_links: settings.follow_links,
             hide_unreadable: settings.hide_unreadable,
             record_durable_first: settings.record_durable_first,
+            file_mode: settings.file_mode,
+            directory_mode: settings.directory_mode,
+            directory_leases: settings.directory_leases,
             audit: audit::names_of(record.audit),
             access: record.access.iter().map(AccessPart::of).collect(),
         }
@@ -350,6 +360,9 @@ impl SharePart {
             follow_links: self.follow_links,
             hide_unreadable: self.hide_unreadable,
             record_durable_first: self.record_durable_first,
+            file_mode: self.file_mode,
+            directory_mode: self.directory_mode,
+            directory_leases: self.directory_leases,
             ..ShareSettings::default()
         }
     }
@@ -375,6 +388,45 @@ where
     D: Deserializer<'de>,
 {
     String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+}
+
+/// A mode as a string of octal digits. A TOML number would be read as decimal.
+mod octal {
+    use super::*;
+
+    pub fn serialize<S: Serializer>(mode: &Option<u32>, serializer: S) -> Result<S::Ok, S::Error> {
+        mode.map(|mode| format!("{mode:04o}")).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<u32>, D::Error> {
+        let mode = u32::from_str_radix(&String::deserialize(deserializer)?, 8);
+        mode.map(Some).map_err(|_| D::Error::custom("write a mode in octal, such as \"0660\""))
+    }
+}
+
+/// [`DirectoryLeases`] by its name.
+mod lease_rule {
+    use super::*;
+
+    pub fn is_default(rule: &DirectoryLeases) -> bool {
+        *rule == DirectoryLeases::default()
+    }
+
+    pub fn serialize<S: Serializer>(
+        rule: &DirectoryLeases,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(rule.name())
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<DirectoryLeases, D::Error> {
+        DirectoryLeases::from_name(&String::deserialize(deserializer)?)
+            .ok_or_else(|| D::Error::custom("write \"auto\", \"always\" or \"never\""))
+    }
 }
 
 /// Bytes as hexadecimal digits.
@@ -436,6 +488,8 @@ mod tests {
         let settings = ShareSettings {
             name: "plans".to_owned(),
             comment: "two\nlines".to_owned(),
+            file_mode: Some(0o660),
+            directory_leases: DirectoryLeases::Never,
             ..ShareSettings::default()
         };
         cluster.apply(Command::PutShare { settings, replace: false });
@@ -452,6 +506,9 @@ mod tests {
         assert_eq!(user.kerberos_keys.0[63], 63);
         assert!(user.sid.is_some(), "access control lists name this SID");
         assert_eq!(read.shares[0].settings().comment, "two\nlines");
+        let share = read.shares[0].settings();
+        assert_eq!((share.file_mode, share.directory_mode), (Some(0o660), None));
+        assert_eq!(share.directory_leases, DirectoryLeases::Never);
     }
 
     #[test]
@@ -469,6 +526,8 @@ mod tests {
         let other = told("format = 1\nprogram = \"", "format = 2\nnews = 1\nprogram = \"9.");
         assert!(other.contains("format 2") && other.contains("Holdfast 9."), "{other}");
         assert!(told("timed = ", "tamed = ").contains("tamed"));
+        assert!(told("\"0660\"", "\"0680\"").contains("in octal"));
+        assert!(told("\"never\"", "\"no\"").contains("always"));
         assert!(told("sid = \"S-", "sid = \"T-").contains("line"));
         assert!(told("0f\"", "0\"").contains("32 hexadecimal digits"));
     }
@@ -493,7 +552,8 @@ mod tests {
                 "log.proto",
                 "ShareSettings",
                 "name comment volume path continuously_available encrypt read_only ca_timeout_millis timed \
-                 accept_unsigned follow_links hide_unreadable record_durable_first",
+                 accept_unsigned follow_links hide_unreadable record_durable_first file_mode directory_mode \
+                 directory_leases",
                 "",
             ),
             ("log.proto", "UserSettings", "name nt_hash disabled sid groups kerberos_keys", ""),

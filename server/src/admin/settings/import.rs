@@ -127,6 +127,7 @@ fn share_step(
     let (settings, entries) = (share.settings(), share.access());
     let name = settings.name.clone();
     let what = format!("share \"{name}\"");
+    settings.check_modes().map_err(|why| Status::invalid_argument(format!("{what}: {why}")))?;
     let audit = share.audit().map_err(|why| Status::invalid_argument(format!("{what}: {why}")))?;
     let known = state.share_by_name(&name);
     let is_same = known

@@ -16,6 +16,7 @@ impl Transition<'_> {
         if settings.name.is_empty() || texts.iter().any(|text| text.len() > limits::TEXT_BYTES) {
             return Err(Refusal::InvalidParameter);
         }
+        settings.check_modes().map_err(|_| Refusal::InvalidParameter)?;
         let name = FoldedName::new(&settings.name);
         // A share that has this setting may keep it, but is not continuously available until its volume passes an
         // examination.

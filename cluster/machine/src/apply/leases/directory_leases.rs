@@ -16,6 +16,12 @@ pub(in crate::apply) fn directory_lease(terms: &OpenTerms) -> Option<LeaseId> {
 }
 
 impl Transition<'_> {
+    /// Breaks all leases on `dir` for a change that no client has made.
+    pub(in crate::apply) fn break_directory_leases(&mut self, dir: FileKey) -> Verdict {
+        self.listing_changed(dir, None);
+        Ok(Outcome::Done)
+    }
+
     /// Breaks the leases on `dir` after its entries have changed, or may have. The lease `known_to` stays, because its
     /// client made the change.
     pub(in crate::apply) fn listing_changed(&mut self, dir: FileKey, known_to: Option<LeaseId>) {

@@ -1,0 +1,58 @@
+//! Converts the settings of a share between the admin protocol and the state machine.
+
+use holdfast_cluster::command::{DirectoryLeases, ShareSettings};
+use holdfast_proto::types::VolumeId;
+use tonic::Status;
+
+use crate::admin::pb;
+
+/// The settings that a request names. Name, volume, path and timeout are left to the caller to check.
+pub(super) fn settings_of(share: pb::Share) -> Result<ShareSettings, Status> {
+    let directory_leases =
+        DirectoryLeases::from_number(share.directory_leases).ok_or_else(|| {
+            Status::invalid_argument(
+                "this node does not know that rule for directory leases: update it",
+            )
+        })?;
+    let settings = ShareSettings {
+        name: share.name,
+        comment: share.comment,
+        volume: VolumeId(share.volume),
+        path: share.path,
+        continuously_available: share.continuously_available,
+        encrypt: share.encrypt,
+        read_only: share.read_only,
+        ca_timeout_millis: share.ca_timeout_millis,
+        timed: share.timed,
+        accept_unsigned: share.accept_unsigned,
+        follow_links: share.follow_links,
+        record_durable_first: share.record_durable_first,
+        hide_unreadable: share.hide_unreadable,
+        file_mode: share.file_mode,
+        directory_mode: share.directory_mode,
+        directory_leases,
+    };
+    settings.check_modes().map_err(|error| Status::invalid_argument(error.to_string()))?;
+    Ok(settings)
+}
+
+pub(super) fn share_of(settings: &ShareSettings) -> pb::Share {
+    pb::Share {
+        name: settings.name.clone(),
+        comment: settings.comment.clone(),
+        volume: settings.volume.0,
+        path: settings.path.clone(),
+        continuously_available: settings.continuously_available,
+        encrypt: settings.encrypt,
+        read_only: settings.read_only,
+        ca_timeout_millis: settings.ca_timeout_millis,
+        timed: settings.timed,
+        accept_unsigned: settings.accept_unsigned,
+        follow_links: settings.follow_links,
+        record_durable_first: settings.record_durable_first,
+        hide_unreadable: settings.hide_unreadable,
+        file_mode: settings.file_mode,
+        directory_mode: settings.directory_mode,
+        directory_leases: settings.directory_leases as u32,
+    }
+}
