@@ -24,7 +24,10 @@ pub enum Needs {
 pub struct Row {
     pub opcode: Opcode,
     pub needs: Needs,
-    /// True if an interim response may precede the answer.
+    /// True if an interim response may precede the final one. Both then have an asynchronous
+    /// header, in which the AsyncId takes the place of the TreeId ([MS-SMB2] 2.2.1.1). So this is
+    /// false for TREE_CONNECT, whose result is that TreeId, and for the two opcodes whose responses
+    /// are part of the preauthentication hash.
     pub interim: bool,
     /// True if the response is about the open that the request names. Such a response must not be
     /// sent once another node owns the open. CLOSE ends its open, so this is false for it;
@@ -67,7 +70,8 @@ static TABLE: &[Row] = &[
     Row::new(Opcode::SESSION_SETUP, Needs::Connection, |c| c.on_connection(session_setup::handle))
         .without_interim(),
     Row::new(Opcode::LOGOFF, Needs::Session, |c| c.on_session(handlers::logoff::handle)),
-    Row::new(Opcode::TREE_CONNECT, Needs::Session, |c| c.on_session(tree_connect::handle)),
+    Row::new(Opcode::TREE_CONNECT, Needs::Session, |c| c.on_session(tree_connect::handle))
+        .without_interim(),
     Row::new(Opcode::TREE_DISCONNECT, Needs::Tree, |c| {
         c.on_tree(tree_disconnect::handle, tree_disconnect::handle_ipc)
     }),

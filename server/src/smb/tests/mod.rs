@@ -70,6 +70,8 @@ pub mod session;
 #[cfg(test)]
 pub mod share_access;
 #[cfg(test)]
+pub mod slow_storage;
+#[cfg(test)]
 pub mod sparse;
 #[cfg(test)]
 pub mod stable;
