@@ -14,6 +14,7 @@ use tracing::debug;
 
 use super::admit::{self, Ids, Sender};
 use super::call::{self, Running};
+use super::on_open::explicit_file_id;
 use super::reply_protection::ReplyProtection;
 use super::undelivered_opens::UndeliveredOpens;
 use super::{OnOpen, Started};
@@ -40,7 +41,7 @@ struct Handed {
     ids: Option<Ids>,
     file: Option<FileId>,
     /// Status of the CREATE, or of the lookup of an open, that failed before. Requests that would
-    /// use the open fail with it, too.
+    /// use the open fail with it, too. A CLOSE does so only if there is no open that it could end.
     failed: Option<NtStatus>,
     /// There is no session or tree connect to pass on: every related request fails.
     orphaned: bool,
@@ -148,6 +149,13 @@ impl Chain {
             && self.handed.file.is_some()
     }
 
+    /// True for a CLOSE that inherits an open or names one itself. Clients do not repeat a failed
+    /// CLOSE, so the open would stay until the session ends.
+    fn has_open_to_close(&self, request: &Inbound) -> bool {
+        request.header.command == Opcode::CLOSE
+            && (self.handed.file.is_some() || explicit_file_id(request).is_some())
+    }
+
     async fn run(&mut self, mut request: Inbound, pending: Arc<Pending>) {
         let begun = self.node.metrics.begin_request();
         let related = request.is_related();
@@ -209,14 +217,23 @@ impl Chain {
             call.related_file = self.handed.file;
             // 3.3.5.2.7.2: without an open to pass on, requests that would use it fail with the
             // same status.
-            if let (Some(status), true) = (self.handed.failed, row.uses_open) {
+            if let Some(status) = self.handed.failed
+                && row.uses_open
+                && !self.has_open_to_close(request)
+            {
                 return Executed::refused(status);
             }
         }
         let named = call::Naming::new(&call);
         let Started { file, running } = match (row.start)(call) {
             Ok(started) => started,
-            Err(failure) => return Executed::refused(failure),
+            Err(failure) => {
+                // 3.3.5.2.7.2: the FileId is passed on although the request has failed, so that a
+                // CLOSE can follow. An open that the chain already has takes precedence: its client
+                // may have no other way to name it.
+                self.handed.file = self.handed.file.or_else(|| explicit_file_id(request));
+                return Executed::refused(failure);
+            }
         };
         // The handler has taken what it needs. A request that waits must not keep its message in
         // memory.
@@ -357,8 +374,7 @@ impl Chain {
                 self.handed.file = None;
                 self.handed.failed = Some(status).filter(|status| status.is_error());
             }
-            // Otherwise the open still exists, even if a request on it has failed. A following
-            // CLOSE has to end it.
+            // After any other status, the following requests can still use the open.
             _ if status == NtStatus::FILE_CLOSED => self.handed.failed = Some(status),
             _ => {}
         }

@@ -4,6 +4,9 @@ use holdfast_proto::msg::{
     ChangeNotifyRequest, CloseRequest, FileId, FlushRequest, IoctlRequest, LockRequest, Message,
     QueryDirectoryRequest, QueryInfoRequest, ReadRequest, SetInfoRequest, WriteRequest,
 };
+use holdfast_proto::opcode::Opcode;
+
+use crate::framing::Inbound;
 
 /// A request on an open.
 pub trait OnOpen: Message + Send + 'static {
@@ -22,7 +25,7 @@ pub trait OnOpen: Message + Send + 'static {
 }
 
 macro_rules! on_open {
-    ($($request:ident $(changes $changes:literal)? $(pays $payload:expr)?;)*) => {
+    ($($opcode:ident: $request:ident $(changes $changes:literal)? $(pays $payload:expr)?;)*) => {
         $(
             impl OnOpen for $request {
                 $(const CHANGES: bool = $changes;)?
@@ -39,21 +42,31 @@ macro_rules! on_open {
                 )?
             }
         )*
+
+        /// The FileId in a request. None if the request has none, inherits it in a compound, or is
+        /// malformed.
+        pub(super) fn explicit_file_id(request: &Inbound) -> Option<FileId> {
+            let file_id = match request.header.command {
+                $(Opcode::$opcode => $request::decode(&request.message).ok()?.file_id,)*
+                _ => return None,
+            };
+            (file_id != FileId::ANY).then_some(file_id)
+        }
     };
 }
 
 on_open! {
-    CloseRequest;
-    FlushRequest;
-    LockRequest;
-    ReadRequest pays |r| u64::from(r.length);
-    WriteRequest changes true pays |r| r.data.len() as u64;
-    IoctlRequest changes true pays |r| {
+    CLOSE: CloseRequest;
+    FLUSH: FlushRequest;
+    LOCK: LockRequest;
+    READ: ReadRequest pays |r| u64::from(r.length);
+    WRITE: WriteRequest changes true pays |r| r.data.len() as u64;
+    IOCTL: IoctlRequest changes true pays |r| {
         let sent = r.input.len() as u64;
         sent.max(u64::from(r.max_output_response).saturating_add(u64::from(r.max_input_response)))
     };
-    QueryDirectoryRequest pays |r| u64::from(r.output_buffer_length);
-    ChangeNotifyRequest pays |r| u64::from(r.output_buffer_length);
-    QueryInfoRequest pays |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
-    SetInfoRequest changes true pays |r| r.buffer.len() as u64;
+    QUERY_DIRECTORY: QueryDirectoryRequest pays |r| u64::from(r.output_buffer_length);
+    CHANGE_NOTIFY: ChangeNotifyRequest pays |r| u64::from(r.output_buffer_length);
+    QUERY_INFO: QueryInfoRequest pays |r| u64::from(r.output_buffer_length).max(r.input.len() as u64);
+    SET_INFO: SetInfoRequest changes true pays |r| r.buffer.len() as u64;
 }

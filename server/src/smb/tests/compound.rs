@@ -4,12 +4,13 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::oplock_break::{OplockBreak, OplockBreakAcknowledgment};
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{
     CloseRequest, CreateRequest, FileId, QueryInfoRequest, ReadRequest, Request, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{AccessMask, CreateOptions, SessionId, ShareAccess};
+use holdfast_proto::types::{AccessMask, CreateOptions, OplockLevel, SessionId, ShareAccess};
 
 use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
@@ -66,6 +67,48 @@ async fn a_failed_request_in_a_compound_does_not_fail_the_close() {
     let denied = vec![alone().into(), read(0), write.into(), read(0), close()];
     let (fine, refused) = (NtStatus::SUCCESS, NtStatus::ACCESS_DENIED);
     assert_eq!(chain(&mut client, denied).await, [fine, fine, refused, fine, fine]);
+    assert_eq!(node.cluster.state().open_count(), 0);
+}
+
+#[tokio::test]
+async fn a_compound_closes_its_open_after_file_closed() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    client.call(CloseRequest { file_id, ..Default::default() }).await;
+    let acknowledgment = OplockBreak { oplock_level: OplockLevel::NONE, file_id };
+    // The first is refused by its handler, the second before a handler runs.
+    let failing: [Request; 2] = [
+        OplockBreakAcknowledgment::Oplock(acknowledgment).into(),
+        ReadRequest { file_id, length: 10, ..Default::default() }.into(),
+    ];
+    for request in failing {
+        let statuses = chain(&mut client, vec![open("f").into(), request, read(0), close()]).await;
+        let closed = NtStatus::FILE_CLOSED;
+        assert_eq!(statuses, [NtStatus::SUCCESS, closed, closed, NtStatus::SUCCESS]);
+        assert_eq!(node.cluster.state().open_count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_close_that_names_its_open_ends_it_after_a_failed_create() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    let close = CloseRequest { file_id, ..Default::default() };
+    let statuses = chain(&mut client, vec![open("none").into(), close.into()]).await;
+    assert_eq!(statuses, [NtStatus::OBJECT_NAME_NOT_FOUND, NtStatus::SUCCESS]);
+    assert_eq!(node.cluster.state().open_count(), 0);
+}
+
+#[tokio::test]
+async fn a_close_inherits_the_open_of_a_request_that_reached_no_handler() {
+    let (node, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    let underpaid = ReadRequest { file_id, length: 1 << 20, ..Default::default() };
+    let statuses = chain(&mut client, vec![underpaid.into(), close()]).await;
+    assert_eq!(statuses, [NtStatus::INVALID_PARAMETER, NtStatus::SUCCESS]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
 
