@@ -91,11 +91,13 @@ fn put_output(w: &mut Writer, structure_size: u16, output: &Bytes) {
     w.u16(structure_size);
     let offset = w.slot16();
     w.u32(output.len() as u32);
+    // Also for empty output: Microsoft's test client subtracts the size of the fixed part from the
+    // offset, and throws if the result is negative.
+    w.fill16_here(offset);
     if output.is_empty() {
         // The structure size counts one byte of buffer.
         w.u8(0);
     } else {
-        w.fill16_here(offset);
         w.attach(output.clone());
     }
 }

@@ -114,6 +114,11 @@ fn respond(open: &LocalOpen, told: Told) -> HandlerResult {
         Told::Changes(changes) => Ok(reply(changes)),
         Told::Enumerate => Ok(reply(Bytes::new()).with_status(NtStatus::NOTIFY_ENUM_DIR)),
         Told::Doomed => Err(NtStatus::DELETE_PENDING.into()),
-        Told::Closed => Err(NtStatus::NOTIFY_CLEANUP.into()),
+        // 3.3.5.10 demands a CHANGE_NOTIFY response, not an ERROR response. It is about no open:
+        // the gate would hold it back, because the open has ended.
+        Told::Closed => {
+            let response = ChangeNotifyResponse::default();
+            Ok(Reply::success(response).with_status(NtStatus::NOTIFY_CLEANUP))
+        }
     }
 }

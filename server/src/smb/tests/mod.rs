@@ -30,6 +30,8 @@ pub mod dialect;
 #[cfg(test)]
 pub mod durable;
 #[cfg(test)]
+pub mod empty_output;
+#[cfg(test)]
 pub mod host_tree;
 #[cfg(test)]
 pub mod hostile;

@@ -5,7 +5,7 @@ mod logon;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{EncryptionKey, PreauthHash, Sender, SigningKey};
 use holdfast_proto::frame::transform::TransformFlags;
@@ -57,6 +57,8 @@ pub(crate) struct WireClient {
     pub(crate) dialects: Vec<Dialect>,
     /// If set, notifications are collected here instead of being received in order.
     pub(crate) aside: Option<Vec<Response>>,
+    /// The bytes of the message that was received last, with its header.
+    pub(crate) last_message: Bytes,
 }
 
 struct Keys {
@@ -97,6 +99,7 @@ impl WireClient {
             client_guid: WireClient::offer().client_guid,
             dialects: WireClient::offer().dialects,
             aside: None,
+            last_message: Bytes::new(),
         }
     }
 
@@ -278,6 +281,7 @@ impl WireClient {
             next => next as usize,
         };
         let message = self.arrived.split_to(length).freeze();
+        self.last_message = message.clone();
         self.credits += u64::from(header.credits);
         if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
             self.keys = self.coming_keys.take();
