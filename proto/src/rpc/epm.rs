@@ -23,6 +23,8 @@ pub const PORT: u16 = 135;
 
 /// The most floors of a tower. That of a TCP endpoint has five.
 const FLOORS_MAX: u16 = 16;
+/// The largest valid `max_towers` ([MS-RPCE] 2.2.1.2.5).
+const TOWERS_MAX: u32 = 500;
 /// EPT_S_NOT_REGISTERED.
 const NOT_REGISTERED: u32 = 0x16C9_A0D6;
 
@@ -46,34 +48,61 @@ pub struct MapRequest {
     pub interface: Option<SyntaxId>,
     /// The client wants to connect over TCP.
     pub over_tcp: bool,
+    /// Size of the client's array for the towers of the response.
+    pub max_towers: u32,
+    /// Referent ids of the object and of the tower; 0 for a null pointer.
+    pub referents: [u32; 2],
 }
 
 impl MapRequest {
     /// Decodes the stub.
     pub fn decode(stub: &[u8]) -> Result<MapRequest, DecodeError> {
         let mut r = NdrReader::new(stub);
-        if r.pointer()? {
+        let object_referent = r.u32()?;
+        if object_referent != 0 {
             r.bytes::<16>()?;
         }
-        if !r.pointer()? {
-            return Ok(MapRequest { interface: None, over_tcp: false });
+        let tower_referent = r.u32()?;
+        let mut request = MapRequest {
+            interface: None,
+            over_tcp: false,
+            max_towers: 0,
+            referents: [object_referent, tower_referent],
+        };
+        if tower_referent != 0 {
+            let size = r.u32()?;
+            if r.u32()? != size {
+                return Err(DecodeError::Length);
+            }
+            read_tower(r.octets(size as usize)?, &mut request)?;
         }
-        let (size, length) = (r.u32()?, r.u32()?);
-        if size != length {
-            return Err(DecodeError::Length);
+        // The handle that continues an earlier call. No response hands one out.
+        r.bytes::<20>()?;
+        request.max_towers = r.u32()?;
+        if request.max_towers > TOWERS_MAX {
+            return Err(DecodeError::TooManyEntries);
         }
-        tower(r.octets(length as usize)?)
+        Ok(request)
+    }
+
+    /// A referent id for the tower of the response. The pointers of ept_map are full pointers, so
+    /// an id that the request has used would denote the request's data ([C706] 14.3.11).
+    fn unused_referent(&self) -> u32 {
+        let mut referent = 1;
+        while self.referents.contains(&referent) {
+            referent += 1;
+        }
+        referent
     }
 }
 
-/// Reads the floors of a tower.
-fn tower(octets: &[u8]) -> Result<MapRequest, DecodeError> {
+/// Reads the floors of a tower into `request`.
+fn read_tower(octets: &[u8], request: &mut MapRequest) -> Result<(), DecodeError> {
     let mut r = Reader::new(octets);
     let floors = r.u16()?;
     if floors > FLOORS_MAX {
         return Err(DecodeError::TooManyEntries);
     }
-    let mut request = MapRequest { interface: None, over_tcp: false };
     for floor in 0..floors {
         let length = usize::from(r.u16()?);
         let mut left = r.sub(length)?;
@@ -89,7 +118,7 @@ fn tower(octets: &[u8]) -> Result<MapRequest, DecodeError> {
             _ => {}
         }
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Results of ept_map: where an interface is reached, or that it is unknown.
@@ -100,19 +129,21 @@ pub struct MapResponse {
 }
 
 impl MapResponse {
-    /// Encodes the stub.
-    pub fn encode(&self) -> Vec<u8> {
+    /// Encodes the stub of the response to `request`.
+    pub fn encode(&self, request: &MapRequest) -> Vec<u8> {
         let mut w = NdrWriter::new();
         // The handle for further results. There are none.
         w.bytes(&[0; 20]);
-        let tower = self.found.map(|(interface, ip, port)| tcp_tower(interface, ip, port));
+        let found = self.found.filter(|_| request.max_towers > 0);
+        let tower = found.map(|(interface, ip, port)| tcp_tower(interface, ip, port));
         let count = u32::from(tower.is_some());
         w.u32(count);
-        w.u32(count);
+        // The array is `size_is(max_towers), length_is(*num_towers)`, and clients check both.
+        w.u32(request.max_towers);
         w.u32(0);
         w.u32(count);
         if let Some(tower) = &tower {
-            w.pointer(true);
+            w.u32(request.unused_referent());
             w.u32(tower.len() as u32);
             w.u32(tower.len() as u32);
             w.bytes(tower);
@@ -157,38 +188,59 @@ fn tcp_tower(interface: SyntaxId, ip: IpAddr, port: u16) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn request(tower: &[u8]) -> Vec<u8> {
+    const WANTED: SyntaxId = SyntaxId { uuid: Guid([7; 16]), major: 1, minor: 1 };
+    const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+
+    fn request(tower: &[u8], max_towers: u32) -> Vec<u8> {
         let mut w = NdrWriter::new();
-        w.pointer(true);
+        w.u32(1);
         w.bytes(&[0; 16]);
-        w.pointer(true);
+        w.u32(2);
         w.u32(tower.len() as u32);
         w.u32(tower.len() as u32);
         w.bytes(tower);
         w.bytes(&[0; 20]);
-        w.u32(4);
+        w.u32(max_towers);
         w.finish()
     }
 
     #[test]
     fn towers_both_ways() {
-        let interface = SyntaxId { uuid: Guid([7; 16]), major: 1, minor: 1 };
-        let ip = "192.0.2.1".parse().unwrap();
-        let tower = tcp_tower(interface, ip, 14_452);
+        let tower = tcp_tower(WANTED, ADDRESS, 14_452);
         assert_eq!(tower.len(), 75);
         assert_eq!(tower[61..66], [0x07, 2, 0, 0x38, 0x74]);
         assert_eq!(tower[71..], [192, 0, 2, 1]);
-        let stub = request(&tower);
-        let expected = MapRequest { interface: Some(interface), over_tcp: true };
+        let stub = request(&tower, 4);
+        let expected = MapRequest {
+            interface: Some(WANTED),
+            over_tcp: true,
+            max_towers: 4,
+            referents: [1, 2],
+        };
         assert_eq!(MapRequest::decode(&stub), Ok(expected));
-        for length in 0..stub.len() - 26 {
+        for length in 0..stub.len() {
             assert!(MapRequest::decode(&stub[..length]).is_err(), "{length}");
         }
-        let found = MapResponse { found: Some((interface, ip, 14_452)) }.encode();
-        assert_eq!(found[20..24], [1, 0, 0, 0]);
+        let found = MapResponse { found: Some((WANTED, ADDRESS, 14_452)) }.encode(&expected);
         assert_eq!(found[48..48 + 75], tower);
         assert_eq!(found[124..], [0; 4]);
-        let none = MapResponse { found: None }.encode();
-        assert_eq!(none[none.len() - 4..], NOT_REGISTERED.to_le_bytes());
+    }
+
+    #[test]
+    fn the_array_of_towers_has_the_size_that_the_client_gave() {
+        let tower = tcp_tower(WANTED, ADDRESS, 14_452);
+        // Number of towers; size, offset and length of their array; the first pointer or the status.
+        let counts = |found, max_towers| {
+            let request = MapRequest::decode(&request(&tower, max_towers)).unwrap();
+            let stub = MapResponse { found }.encode(&request);
+            let mut r = NdrReader::new(&stub[20..]);
+            [(); 5].map(|()| r.u32().unwrap())
+        };
+        let found = Some((WANTED, ADDRESS, 14_452));
+        assert_eq!(counts(found, 1), [1, 1, 0, 1, 3]);
+        assert_eq!(counts(found, 4), [1, 4, 0, 1, 3]);
+        assert_eq!(counts(found, 0), [0, 0, 0, 0, NOT_REGISTERED]);
+        assert_eq!(counts(None, 500), [0, 500, 0, 0, NOT_REGISTERED]);
+        assert_eq!(MapRequest::decode(&request(&tower, 501)), Err(DecodeError::TooManyEntries));
     }
 }

@@ -74,7 +74,7 @@ fn map_endpoint(opnum: u16, stub: &[u8], ends: Ends) -> Result<Vec<u8>, FaultSta
         request.over_tcp && asked.uuid == known.uuid && asked.major == known.major
     };
     let found = request.interface.filter(is_known).map(|asked| (asked, ends.local, ends.port));
-    Ok(epm::MapResponse { found }.encode())
+    Ok(epm::MapResponse { found }.encode(&request))
 }
 
 /// The addresses of the cluster for clients. Floating ones replace the fixed ones of their node.

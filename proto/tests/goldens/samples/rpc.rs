@@ -98,7 +98,8 @@ fn register_ex() -> Sample {
 
 fn ept_map() -> Sample {
     let found = (witness::INTERFACE, "192.0.2.1".parse().unwrap(), 14452);
-    let response = epm::MapResponse { found: Some(found) }.encode();
+    let any = epm::MapRequest { interface: None, over_tcp: true, max_towers: 4, referents: [0; 2] };
+    let response = epm::MapResponse { found: Some(found) }.encode(&any);
     // The tower of the response, with its pointer and sizes, is also that of a request.
     let stub = [&[0; 4], &response[36..124], &[0; 20], &[4, 0, 0, 0]].concat();
     let decoded = format!("{:#?}", epm::MapRequest::decode(&stub).unwrap());
