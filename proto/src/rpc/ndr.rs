@@ -162,6 +162,15 @@ impl NdrWriter {
         self.u32(referent);
     }
 
+    /// Writes the arm of a union of pointers that has no value. `arms` are the levels that the
+    /// interface defines. Any other level has an empty arm: a client would take a null pointer
+    /// there for the next result.
+    pub(crate) fn null_arm(&mut self, level: u32, arms: &[u32]) {
+        if arms.contains(&level) {
+            self.pointer(false);
+        }
+    }
+
     /// Writes a string with its terminating null. A null within the text ends it, as it would for the reader.
     pub(crate) fn string(&mut self, text: &str) {
         let text = text.split('\0').next().unwrap_or_default();

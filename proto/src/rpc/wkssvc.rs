@@ -74,6 +74,9 @@ pub struct WkstaInfo {
     pub version_minor: u32,
 }
 
+/// The levels of the union WKSTA_INFO ([MS-WKST] 2.2.4.1).
+const UNION_ARMS: [u32; 7] = [100, 101, 102, 502, 1013, 1018, 1046];
+
 /// Results of NetrWkstaGetInfo.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WkstaGetInfoResponse {
@@ -111,7 +114,7 @@ impl WkstaGetInfoResponse {
                 *status
             }
             _ => {
-                w.pointer(false);
+                w.null_arm(self.level, &UNION_ARMS);
                 NetStatus::INVALID_LEVEL
             }
         };

@@ -4,13 +4,13 @@ use crate::rpc::NetStatus;
 use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::wire::DecodeError;
 
-/// Reads the container in the arguments, and returns its level.
-pub(super) fn read_level(r: &mut NdrReader<'_>) -> Result<u32, DecodeError> {
+/// Reads the container in the arguments, and returns its level. Only the levels in `arms` have one.
+pub(super) fn read_level(r: &mut NdrReader<'_>, arms: &[u32]) -> Result<u32, DecodeError> {
     let level = r.u32()?;
     if r.u32()? != level {
         return Err(DecodeError::Value);
     }
-    if r.pointer()? {
+    if arms.contains(&level) && r.pointer()? {
         r.u32()?;
         if r.pointer()? && r.u32()? != 0 {
             return Err(DecodeError::Value);
@@ -36,9 +36,10 @@ pub struct Enumerated<T> {
 
 impl<T> Enumerated<T> {
     /// Encodes the stub: first the fixed parts of all entries, and then the targets of their
-    /// pointers. `is_known` is true if the level is supported.
+    /// pointers. `is_known` is true if the level is supported. `arms` are the levels of the union.
     pub(super) fn encode_by(
         &self,
+        arms: &[u32],
         is_known: bool,
         fixed: impl Fn(&T, &mut NdrWriter),
         deferred: impl Fn(&T, &mut NdrWriter),
@@ -47,14 +48,16 @@ impl<T> Enumerated<T> {
         let mut w = NdrWriter::new();
         w.u32(self.level);
         w.u32(self.level);
-        w.pointer(told);
         if told {
+            w.pointer(true);
             let count = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
             w.u32(count);
             w.pointer(true);
             w.u32(count);
             self.entries.iter().for_each(|entry| fixed(entry, &mut w));
             self.entries.iter().for_each(|entry| deferred(entry, &mut w));
+        } else {
+            w.null_arm(self.level, arms);
         }
         w.u32(self.total_entries);
         w.unique_u32(self.resume_handle);

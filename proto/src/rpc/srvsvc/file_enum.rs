@@ -5,6 +5,9 @@ use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::types::AccessMask;
 use crate::wire::{DecodeError, utf16_len};
 
+/// The levels of FILE_ENUM_UNION ([MS-SRVS] 2.2.3.2).
+const UNION_ARMS: [u32; 2] = [2, 3];
+
 /// Arguments of NetrFileEnum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileEnumRequest {
@@ -30,7 +33,7 @@ impl FileEnumRequest {
             server_name: r.unique_string()?,
             base_path: r.unique_string()?,
             user_name: r.unique_string()?,
-            level: read_level(&mut r)?,
+            level: read_level(&mut r, &UNION_ARMS)?,
             preferred_maximum_length: r.u32()?,
             resume_handle: r.unique_u32()?,
         })
@@ -87,7 +90,7 @@ impl FileEnumResponse {
                 w.string(&file.user);
             }
         };
-        self.encode_by(Self::supports(self.level), fixed, deferred)
+        self.encode_by(&UNION_ARMS, Self::supports(self.level), fixed, deferred)
     }
 }
 

@@ -8,6 +8,14 @@ use crate::wire::DecodeError;
 /// PLATFORM_ID_NT, which every server of this protocol reports.
 pub const PLATFORM_ID_NT: u32 = 500;
 
+/// The levels of the union SERVER_INFO ([MS-SRVS] 2.2.3.7).
+const UNION_ARMS: [u32; 51] = [
+    100, 101, 102, 103, 502, 503, 599, 1005, 1010, 1016, 1017, 1018, 1107, 1501, 1502, 1503, 1506,
+    1510, 1511, 1512, 1513, 1514, 1515, 1516, 1518, 1523, 1528, 1529, 1530, 1533, 1534, 1535, 1536,
+    1538, 1539, 1540, 1541, 1542, 1543, 1544, 1545, 1546, 1547, 1548, 1549, 1550, 1552, 1553, 1554,
+    1555, 1556,
+];
+
 wire_flags! {
     /// Software types ([MS-SRVS] 2.2.2.7).
     ServerType: u32 {
@@ -88,7 +96,7 @@ impl ServerGetInfoResponse {
                 *status
             }
             _ => {
-                w.pointer(false);
+                w.null_arm(self.level, &UNION_ARMS);
                 NetStatus::INVALID_LEVEL
             }
         };

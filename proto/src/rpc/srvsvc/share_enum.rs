@@ -5,6 +5,9 @@ use super::share_info::{ShareInfo, ShareLevel};
 use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::wire::DecodeError;
 
+/// The levels of SHARE_ENUM_UNION ([MS-SRVS] 2.2.3.5).
+const UNION_ARMS: [u32; 6] = [0, 1, 2, 501, 502, 503];
+
 /// Arguments of NetrShareEnum.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareEnumRequest {
@@ -23,7 +26,7 @@ impl ShareEnumRequest {
     pub fn decode(stub: &[u8]) -> Result<ShareEnumRequest, DecodeError> {
         let mut r = NdrReader::new(stub);
         let server_name = r.unique_string()?;
-        let level = read_level(&mut r)?;
+        let level = read_level(&mut r, &UNION_ARMS)?;
         let preferred_maximum_length = r.u32()?;
         let resume_handle = r.unique_u32()?;
         Ok(ShareEnumRequest { server_name, level, preferred_maximum_length, resume_handle })
@@ -48,7 +51,7 @@ impl ShareEnumResponse {
         let deferred = |share: &ShareInfo, w: &mut NdrWriter| {
             level.iter().for_each(|level| level.encode_deferred(share, w));
         };
-        self.encode_by(Self::supports(self.level), fixed, deferred)
+        self.encode_by(&UNION_ARMS, Self::supports(self.level), fixed, deferred)
     }
 }
 
@@ -130,7 +133,7 @@ pub(super) mod tests {
         };
         let stub = response.encode();
         let mut r = NdrReader::new(&stub);
-        let read: Vec<u32> = (0..6).map(|_| r.u32().unwrap()).collect();
-        assert_eq!(read, [77, 77, 0, 0, 0, 124]);
+        let read: Vec<u32> = (0..5).map(|_| r.u32().unwrap()).collect();
+        assert_eq!(read, [77, 77, 0, 0, 124]);
     }
 }

@@ -5,6 +5,9 @@ use crate::rpc::NetStatus;
 use crate::rpc::ndr::{NdrReader, NdrWriter};
 use crate::wire::DecodeError;
 
+/// The levels of the union SHARE_INFO ([MS-SRVS] 2.2.3.6).
+const UNION_ARMS: [u32; 10] = [0, 1, 2, 501, 502, 503, 1004, 1005, 1006, 1501];
+
 /// Arguments of NetrShareGetInfo.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShareGetInfoRequest {
@@ -55,7 +58,7 @@ impl ShareGetInfoResponse {
                 NetStatus::SUCCESS
             }
             (share, level) => {
-                w.pointer(false);
+                w.null_arm(self.level, &UNION_ARMS);
                 match (share, level) {
                     (_, None) => NetStatus::INVALID_LEVEL,
                     (Err(status), _) => *status,
@@ -128,9 +131,10 @@ pub(super) mod tests {
         let refused = |level, status| {
             let stub = ShareGetInfoResponse { level, share: Err(status) }.encode();
             let mut r = NdrReader::new(&stub);
-            (r.u32().unwrap(), r.u32().unwrap(), r.u32().unwrap())
+            std::iter::from_fn(|| r.u32().ok()).collect::<Vec<u32>>()
         };
-        assert_eq!(refused(1, NetStatus::NET_NAME_NOT_FOUND), (1, 0, 2310));
-        assert_eq!(refused(88, NetStatus::NET_NAME_NOT_FOUND), (88, 0, 124));
+        assert_eq!(refused(1, NetStatus::NET_NAME_NOT_FOUND), [1, 0, 2310]);
+        assert_eq!(refused(1004, NetStatus::NET_NAME_NOT_FOUND), [1004, 0, 124]);
+        assert_eq!(refused(88, NetStatus::NET_NAME_NOT_FOUND), [88, 124], "an empty arm");
     }
 }
