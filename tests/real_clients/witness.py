@@ -210,6 +210,11 @@ def samba_agrees(cluster, port):
     )
     verdicts = {name: kind for kind, name in re.findall(r"^(success|failure|error|skip): (\S+)", torture.stdout, re.MULTILINE)}
     wrong = {name: kind for name, kind in verdicts.items() if kind in ("failure", "error")}
+    # RegisterEx takes any share for a scale-out share, and expects that an unknown one is refused.
+    # [MS-SWN] 3.1.4.5 has a server without scale-out shares ignore the name.
+    if "assuming SOFS share" in torture.stdout + torture.stderr:
+        expected = "was WERR_OK, expected WERR_INVALID_STATE: RegisterEx failed"
+        check(wrong.pop("witness.RegisterEx", None) and expected in torture.stdout, torture.stdout)
     check(len(verdicts) == len(TORTURE) and not wrong, torture.stdout + torture.stderr)
     if cluster.extra[-1] != "--endpoint-mapper":
         return

@@ -93,7 +93,8 @@ fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
     listed.map(info).collect()
 }
 
-/// Registers a client. Any name is accepted for the cluster, as in SMB.
+/// Registers a client. Any name is accepted for the cluster, as in SMB. The share is ignored and the
+/// address need not be known, because no share is a scale-out share ([MS-SWN] 3.1.4.2, 3.1.4.5).
 fn register(
     node: &Node,
     ends: Ends,
@@ -111,10 +112,6 @@ fn register(
     };
     let (_, address, client_name) =
         (name(&request.net_name)?, name(&request.ip_address)?, name(&request.client_name)?);
-    let has_share = |name: &String| node.cluster.state().share_by_name(name).is_some();
-    if !request.share_name.as_ref().is_none_or(has_share) {
-        return Err(NetStatus::INVALID_STATE);
-    }
     let address: IpAddr = address.parse().map_err(|_| NetStatus::INVALID_STATE)?;
     let keep_alive = Some(request.keep_alive_seconds).filter(|seconds| *seconds > 0);
     let by = Registrant {

@@ -164,8 +164,13 @@ async fn users_call_signed_or_encrypted() {
 
 /// Arguments of WitnessrRegister.
 fn registration(address: &str) -> Vec<u8> {
-    let mut stub = witness::VERSION_1.to_le_bytes().to_vec();
-    for text in ["files", address, "client"] {
+    version_and_texts(witness::VERSION_1, &["files", address, "client"])
+}
+
+/// The arguments with which WitnessrRegister and WitnessrRegisterEx begin.
+fn version_and_texts(version: u32, texts: &[&str]) -> Vec<u8> {
+    let mut stub = version.to_le_bytes().to_vec();
+    for text in texts {
         let units: Vec<u8> = text.encode_utf16().chain([0]).flat_map(u16::to_le_bytes).collect();
         let count = units.len() as u32 / 2;
         stub.extend([1, count, 0, count].into_iter().flat_map(u32::to_le_bytes));
@@ -180,7 +185,7 @@ async fn a_cancelled_call_takes_no_notification() {
     let (node, cluster) = testing::node(BTreeMap::new());
     let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
     client.log_on(PASSWORD).await;
-    let refused = client.call(1, &registration("192.0.2.1")).await.unwrap();
+    let refused = client.call(1, &registration("no address")).await.unwrap();
     assert_eq!(refused[20..], NetStatus::INVALID_STATE.0.to_le_bytes());
     let registered = client.call(1, &registration("127.0.0.1")).await.unwrap();
     assert_eq!(registered[20..], [0; 4]);
@@ -237,4 +242,21 @@ async fn malformed_packets_end_only_their_connection() {
     for connection in served {
         connection.await.expect("the server does not panic");
     }
+}
+
+#[tokio::test]
+async fn clients_register_for_unknown_addresses_and_shares() {
+    let (node, _cluster) = testing::node(BTreeMap::new());
+    let mut client = Client::connect(&node, AuthLevel::PACKET_INTEGRITY);
+    client.log_on(PASSWORD).await;
+    let registered = client.call(1, &registration("192.0.2.1")).await.unwrap();
+    assert_eq!(registered[20..], [0; 4]);
+    for (share, address) in [("no such share", "127.0.0.1"), ("data", "192.0.2.1")] {
+        let mut stub = version_and_texts(witness::VERSION_2, &["files", share, address, "client"]);
+        // No flags, and no limit for the wait.
+        stub.extend([0; 8]);
+        let registered = client.call(4, &stub).await.unwrap();
+        assert_eq!(registered[20..], [0; 4], "{share} at {address}");
+    }
+    assert_eq!(node.witness.registrants().len(), 3);
 }

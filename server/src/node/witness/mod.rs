@@ -15,6 +15,7 @@ use holdfast_proto::rpc::witness::Notification;
 use holdfast_proto::types::{Guid, NodeId, Sid};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tracing::info;
 
 pub use interfaces::{Interface, NodeReport, Reach};
 pub use registration::Registrant;
@@ -111,8 +112,7 @@ impl Witness {
         }
     }
 
-    /// Registers a client. Fails if the cluster does not have the address, or if there are too many
-    /// registrations.
+    /// Registers a client. Fails if there are too many registrations.
     pub fn register(
         &self,
         state: &State,
@@ -121,15 +121,18 @@ impl Witness {
         now: Duration,
     ) -> Result<(), NetStatus> {
         let interfaces = self.interfaces(state);
-        if !interfaces.iter().any(|at| at.address == by.address) {
-            return Err(NetStatus::INVALID_STATE);
-        }
         let mut table = self.table.lock();
         let of_client = table.registrations.values().filter(|known| known.by.client == by.client);
         if table.registrations.len() >= limits::WITNESS_REGISTRATIONS_MAX
             || of_client.count() >= limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX
         {
             return Err(NetStatus::NO_SYSTEM_RESOURCES);
+        }
+        if !interfaces.iter().any(|at| at.address == by.address) {
+            info!(
+                client = %by.client, address = %by.address,
+                "a client gets no notifications: it has registered for an address that no node has"
+            );
         }
         table.registrations.insert(key, Registration::new(by, &interfaces, now));
         Ok(())

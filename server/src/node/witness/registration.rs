@@ -41,6 +41,8 @@ pub(super) struct Registration {
     pub(super) by: Registrant,
     /// The node that the client uses.
     pub(super) node: Option<NodeId>,
+    /// The address is or was one of the cluster. Nothing is known of others, such as one in front of NAT.
+    is_cluster_address: bool,
     /// Whether the address was last reported as available. True at first.
     available: bool,
     /// The fixed addresses of the node that the client knows.
@@ -63,6 +65,7 @@ impl Registration {
         Registration {
             by,
             node,
+            is_cluster_address: at.is_some(),
             // A client that registers for a node that was just lost is told so at once.
             available: true,
             known,
@@ -92,6 +95,13 @@ impl Registration {
             return false;
         }
         let at = interfaces.iter().find(|at| at.address == self.by.address);
+        if !self.is_cluster_address {
+            // Reporting an unknown address as lost would make the client drop a working connection.
+            let Some(at) = at else { return false };
+            self.is_cluster_address = true;
+            self.node = at.node;
+            self.known = fixed_of(interfaces, at.node);
+        }
         let (node, reach) = at.map_or((None, Reach::Lost), |at| (at.node, at.reach));
         if self.available && reach == Reach::Leaves && node == self.node {
             let addresses = node.map(destination).unwrap_or_default();

@@ -67,7 +67,6 @@ fn changed(address: IpAddr, available: bool) -> Result<Notification, NetStatus> 
 #[tokio::test]
 async fn clients_are_told_that_their_node_is_lost_and_then_register_anew() {
     let (node, cluster) = cluster();
-    assert_eq!(register(&node, by(ip("203.0.113.1"))), Err(NetStatus::INVALID_STATE));
     register(&node, by(address(OTHER))).unwrap();
     assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
     let life = cluster.state().node(OTHER).unwrap().life(OTHER);
@@ -151,4 +150,17 @@ async fn registrations_are_limited_and_end_with_their_connections() {
     testing::move_clocks(Duration::from_secs(31));
     node.witness.follow(&node.cluster.state(), node.clock.boot());
     assert!(node.witness.registrants().is_empty(), "no call has waited for notifications");
+}
+
+#[tokio::test]
+async fn an_unknown_address_is_reported_only_after_a_node_has_had_it() {
+    let (node, cluster) = cluster();
+    let unknown = ip("203.0.113.1");
+    register(&node, by(unknown)).unwrap();
+    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
+    let life = cluster.state().node(OTHER).unwrap().life(OTHER);
+    node.witness.hear(OTHER, report(life.incarnation, &[address(OTHER), unknown]));
+    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
+    cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
+    assert_eq!(told(&node).await, changed(unknown, false));
 }
