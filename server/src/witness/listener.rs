@@ -22,8 +22,18 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Listener {
     pub(super) shared: Arc<Shared>,
     pub(super) address: SocketAddr,
-    /// Clients register here. False for the endpoint mapper.
-    pub(super) registers: bool,
+    pub(super) role: ListenerRole,
+}
+
+/// What a listener is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ListenerRole {
+    /// The configured address of the service. The node is a witness while it listens there.
+    Service,
+    /// The endpoint mapper's port at the configured address.
+    EndpointMapper,
+    /// Either port at a floating address. The listener ends when the node loses the address.
+    FloatingAddress,
 }
 
 /// Returns once a floating address is about to move to another node.
@@ -55,7 +65,7 @@ impl Listener {
             };
             node.service.need_not_listen(self.address);
             info!(address = %self.address, "listening for the witness service");
-            let _on = self.registers.then(|| node.witness.listens());
+            let _on = (self.role == ListenerRole::Service).then(|| node.witness.listens());
             let closed = Arc::new(Signal::new());
             self.accept_all(&listener, &closed).await;
             closed.raise();
@@ -64,7 +74,10 @@ impl Listener {
     }
 
     fn is_over(&self) -> bool {
-        self.shared.stop.is_raised() || self.shared.node.cluster.node_lease().is_fenced()
+        let node = &self.shared.node;
+        let has_lost_address = self.role == ListenerRole::FloatingAddress
+            && !node.addresses.held().contains(&self.address.ip());
+        has_lost_address || self.shared.stop.is_raised() || node.cluster.node_lease().is_fenced()
     }
 
     async fn accept_all(&self, listener: &TcpListener, closed: &Arc<Signal>) {

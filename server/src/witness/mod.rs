@@ -7,6 +7,7 @@
 mod association;
 mod calls;
 mod connection;
+mod floating;
 mod follower;
 mod listener;
 mod security;
@@ -23,7 +24,7 @@ use tokio::time::timeout;
 use crate::config::WitnessSettings;
 use crate::limits;
 use crate::node::Node;
-use listener::Listener;
+use listener::{Listener, ListenerRole};
 
 /// How long the other nodes may take to learn that this one stops serving clients.
 const LEAVE_WAIT: Duration = Duration::from_millis(300);
@@ -54,13 +55,14 @@ impl WitnessService {
             stop: Signal::new(),
             connections: Mutex::default(),
         });
-        let listen = |address, registers| {
-            tokio::spawn(Listener { shared: Arc::clone(&shared), address, registers }.run());
+        let listen = |address, role| {
+            tokio::spawn(Listener { shared: Arc::clone(&shared), address, role }.run());
         };
-        listen(settings.listen, true);
+        listen(settings.listen, ListenerRole::Service);
         if let Some(port) = settings.endpoint_mapper_port {
-            listen(SocketAddr::new(settings.listen.ip(), port), false);
+            listen(SocketAddr::new(settings.listen.ip(), port), ListenerRole::EndpointMapper);
         }
+        tokio::spawn(floating::run(Arc::clone(&shared), *settings));
         tokio::spawn(follower::run(Arc::clone(&shared)));
         WitnessService { shared }
     }

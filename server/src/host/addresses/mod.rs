@@ -165,6 +165,11 @@ impl NodeAddresses {
         fixed(listened, &all, floating)
     }
 
+    /// The floating addresses that are on this node's interface.
+    pub fn held(&self) -> BTreeSet<IpAddr> {
+        self.held.lock().clone()
+    }
+
     /// True if no floating address is on this node's interface.
     pub fn is_empty(&self) -> bool {
         self.held.lock().is_empty()
