@@ -43,6 +43,10 @@ pub(super) fn status_of(
 ) -> pb::StatusReply {
     let (life, applied, state) = (cluster.life(), cluster.applied(), cluster.state());
     let (info, members) = (state.cluster(), cluster.members());
+    let mut nodes = nodes_of(&state, &members, reports);
+    if !cluster.node_lease().is_connected() {
+        doubt_silent_nodes(&mut nodes, |node| node == life.node || reports.contains_key(&node));
+    }
     pb::StatusReply {
         node: life.node.0,
         incarnation: life.incarnation.0,
@@ -52,7 +56,7 @@ pub(super) fn status_of(
         applied,
         cluster_id: info.map(|info| info.cluster_id.0.to_vec()).unwrap_or_default(),
         cluster_name: info.map(|info| info.name.clone()).unwrap_or_default(),
-        nodes: nodes_of(&state, &members, reports),
+        nodes,
         opens: state.open_count() as u64,
         sessions: state.sessions().count() as u64,
         users: state.users().count() as u64,
@@ -87,6 +91,16 @@ pub(super) fn status_of(
             .iter()
             .map(|unfit| pb::UnfitVolume { volume: unfit.volume.0, why: unfit.why.clone() })
             .collect(),
+    }
+}
+
+/// Shows live nodes that do not answer as unknown. Without a quorum the log cannot record the end of a node.
+fn doubt_silent_nodes(nodes: &mut [pb::Node], answers: impl Fn(NodeId) -> bool) {
+    for node in nodes {
+        if node.standing() == Standing::Live && !answers(NodeId(node.id)) {
+            node.set_standing(Standing::Unknown);
+            node.detail = "it does not answer".to_owned();
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Formats the fencings of nodes: when and how a node was proven dead or cut off, or why there is
 //! no proof yet.
 
+use holdfast_proto::types::{DateTime, FileTime};
+
 use super::json::Json;
 use crate::admin::pb;
 use crate::admin::pb::fencing::Means;
@@ -58,9 +60,13 @@ fn from(volume: u64) -> String {
     if volume == 0 { String::new() } else { format!("volume {volume}, ") }
 }
 
-/// Formats a time as seconds since 1970.
+/// Formats microseconds since 1970 as the log does: RFC 3339, in UTC.
 fn moment(micros: u64) -> String {
-    format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
+    let seconds = i64::try_from(micros / 1_000_000).unwrap_or(i64::MAX);
+    let DateTime { year, month, day, hour, minute, second } =
+        DateTime::of(FileTime::from_unix(seconds, 0));
+    let fraction = micros % 1_000_000;
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{fraction:06}Z")
 }
 
 fn after(asked: u64, micros: u64) -> String {
@@ -135,7 +141,7 @@ mod tests {
         };
         assert_eq!(
             certificate(&fencing),
-            "fencing  node 1 incarnation 7 pid 42: asked at 5.000001, killed +0.100 ms, \
+            "fencing  node 1 incarnation 7 pid 42: asked at 1970-01-01T00:00:05.000001Z, killed +0.100 ms, \
              exit seen +2.000 ms, lock dropped +3.000 ms\n"
         );
     }
@@ -160,20 +166,20 @@ mod tests {
         fencing.set_means(Means::Command);
         assert_eq!(
             certificate(&fencing),
-            "fencing  node 2 incarnation 9 pid 43: asked at 6.000000, volume 4, by command /sbin/cut-off, \
+            "fencing  node 2 incarnation 9 pid 43: asked at 1970-01-01T00:00:06.000000Z, volume 4, by command /sbin/cut-off, \
              run 3 started +0.000 ms, ended +250.000 ms, exit status 0\n"
         );
         let failed = pb::FencingFailure {
             node: 2,
             incarnation: 9,
             attempts: 2,
-            last_micros: 7_000_000,
+            last_micros: 1_800_000_000_250_000,
             why: "exit status 1".to_owned(),
             volume: 0,
         };
         assert_eq!(
             failure(&failed),
-            "no proof node 2 incarnation 9: tried 2 times, last at 7.000000: exit status 1\n"
+            "no proof node 2 incarnation 9: tried 2 times, last at 2027-01-15T08:00:00.250000Z: exit status 1\n"
         );
     }
 }

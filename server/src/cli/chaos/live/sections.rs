@@ -183,7 +183,8 @@ fn node_html(node: &pb::Node, leader: u64) -> String {
         Standing::Suspected => "lost, not fenced yet",
         Standing::Fenced => "fenced",
         Standing::Left => "ended in order",
-        Standing::Unknown => "has not joined",
+        Standing::Unknown if node.incarnation == 0 => "has not joined",
+        Standing::Unknown => "does not answer",
     };
     let class = match (serves(node), node.id == leader) {
         (true, true) => " class=\"leads\"",
