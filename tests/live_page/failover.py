@@ -19,9 +19,10 @@ from devcluster import DevCluster
 from holdclient import Client
 
 STEPS = ["Fault", "Fenced", "Taken over", "Served", "First write"]
+PHONE = {"width": 390, "height": 844}
 SHARED_ADDRESS = "127.0.0.100"
-# Names are text, also if they look like a part of a page.
-ODD_NAME = "&lt;b&gt;plan.txt"
+# Names are text, also if they look like a part of a page. A long one must not squeeze the other columns.
+ODD_NAME = "&lt;b&gt;plan" + "_of_the_year" * 19 + ".txt"
 
 
 class Writer(threading.Thread):
@@ -57,7 +58,19 @@ def see_failover(page, fault):
     missing = [step for step in STEPS if step not in names]
     assert not missing, f"{missing} of {names}"
     assert names[0] == "Fault", names
+    assert names.index("Fenced") < names.index("Taken over"), names
     return latest.locator(".steps li").all_text_contents()
+
+
+def check_width(page):
+    """The long name leaves room for the other columns, and the page is no wider than the screen."""
+    cells = page.locator("#files tbody tr", has_text=ODD_NAME).first.locator("td")
+    widths = cells.evaluate_all("cells => cells.map(cell => cell.offsetWidth)")
+    assert min(widths) > sum(widths) / 8, f"the columns have these widths: {widths}"
+    desk = page.viewport_size
+    for size in (PHONE, desk):
+        page.set_viewport_size(size)
+        assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), f"the page is wider than {size}"
 
 
 def check_strangers(browser, address):
@@ -89,6 +102,7 @@ def main():
         writer = Writer(cluster)
         writer.start()
         page.locator("#files td", has_text=ODD_NAME).wait_for(timeout=20_000)
+        check_width(page)
         for line in see_failover(page, "crash"):
             print(line)
         check_strangers(browser, address)
@@ -98,12 +112,13 @@ def main():
             end = page.evaluate("document.getElementById('latest').getBoundingClientRect().bottom + scrollY")
             size = {"x": 150, "y": 0, "width": 800, "height": end + 20}
             page.screenshot(path=pictures / "live-page.png", full_page=True, clip=size)
-            page.set_viewport_size({"width": 390, "height": 844})
+            page.set_viewport_size(PHONE)
             page.screenshot(path=pictures / "phone.png", full_page=True)
             page.emulate_media(color_scheme="dark")
             page.screenshot(path=pictures / "phone-dark.png", full_page=True)
-            wide = page.evaluate("document.documentElement.scrollWidth > innerWidth")
-            assert not wide, "the page is wider than a phone"
+        cluster.wait_all()
+        for line in see_failover(page, "freeze"):
+            print(line)
         assert not problems, problems
         writer.is_over = True
         writer.join(10)
