@@ -60,7 +60,8 @@ pub trait VfsFile: Send + Sync + fmt::Debug {
     /// Makes data and metadata stable. One sync serves all callers that wait.
     async fn sync(&self) -> VfsResult<()>;
 
-    /// Sets EndOfFile. Bytes that are added read as zeros.
+    /// Sets EndOfFile. Bytes that are added read as zeros. A volume that can allocate space in
+    /// advance does so for them, unless the file is sparse.
     async fn set_len(&self, len: u64) -> VfsResult<()>;
 
     /// Sets AllocationSize. Allocates space if `size` exceeds the allocated space, and truncates the

@@ -1,18 +1,30 @@
 //! Sparse files over the wire ([MS-FSA] 2.1.5.10.4, .6, .22, .38, .39).
 
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
     AllocatedRanges, CtlCode, FileLevelTrim, FileLevelTrimOutput, FileRange, FsctlPayload,
     QueryAllocatedRanges, SetSparse, SetZeroData,
 };
+use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::FileStandardInformation;
 use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
-use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess};
+use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess, VolumeId};
+use tempfile::TempDir;
 
+use crate::smb::testing;
 use crate::smb::testing::WireClient;
+use crate::smb::tests::info::{query, set};
 use crate::smb::tests::stream::{ioctl, read, write};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::vfs::Vfs;
+use crate::vfs::local::LocalVolume;
 
 async fn open_for(client: &mut WireClient, name: &str, desired_access: AccessMask) -> FileId {
     let request = CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) };
@@ -109,4 +121,49 @@ async fn whole_pages_are_trimmed() {
     let left = read(&mut client, file).await;
     let count = |range: std::ops::Range<usize>| left[range].iter().filter(|b| **b == 7).count();
     assert_eq!([count(0..4096), count(4096..8192), count(8192..12288)], [4096, 0, 4096]);
+}
+
+async fn client_of_local_volume(scratch: &TempDir) -> WireClient {
+    let volume = LocalVolume::open(scratch.path(), VolumeId(1)).expect("a volume");
+    let volume: Arc<dyn Vfs> = Arc::new(volume);
+    let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    WireClient::on_share(&node, "data").await
+}
+
+async fn set_size(client: &mut WireClient, file: FileId, class: Class, size: u64) -> NtStatus {
+    client.call(set(file, class, size.to_le_bytes().to_vec())).await.0.status
+}
+
+#[tokio::test]
+async fn extending_a_file_reserves_space_unless_it_is_sparse() {
+    const SIZE: u64 = 8 << 20;
+    let scratch = TempDir::new().unwrap();
+    let mut client = client_of_local_volume(&scratch).await;
+    for (name, sparse) in [("a", false), ("b", true), ("c:stream", false), ("d:stream", true)] {
+        let file = open_file(&mut client, name).await;
+        let mark = SetSparse { sparse }.to_bytes();
+        assert_eq!(ioctl(&mut client, file, CtlCode::SET_SPARSE, mark).await.0, NtStatus::SUCCESS);
+        assert_eq!(write(&mut client, file, 0, b"kept").await, NtStatus::SUCCESS);
+        assert_eq!(set_size(&mut client, file, Class::END_OF_FILE, SIZE).await, NtStatus::SUCCESS);
+        let sizes: FileStandardInformation =
+            query(&mut client, file, InfoType::FILE, Class::STANDARD.0).await;
+        assert_eq!(sizes.end_of_file, SIZE, "{name}");
+        assert_eq!(sizes.allocation_size >= SIZE, !sparse, "{name}: {sizes:?}");
+        assert_eq!(read(&mut client, file).await[..6], *b"kept\0\0", "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_size_beyond_the_free_space_is_refused_without_filling_the_disk() {
+    let scratch = TempDir::new().unwrap();
+    let mut client = client_of_local_volume(&scratch).await;
+    let file = open_file(&mut client, "f").await;
+    let space = rustix::fs::statvfs(scratch.path()).unwrap();
+    let too_much = space.f_blocks * space.f_frsize + (1 << 30);
+    for class in [Class::END_OF_FILE, Class::ALLOCATION] {
+        assert_eq!(set_size(&mut client, file, class, too_much).await, NtStatus::DISK_FULL);
+        let metadata = std::fs::metadata(scratch.path().join("f")).unwrap();
+        assert_eq!(metadata.len(), 0);
+        assert!(metadata.blocks() < 1024, "{class:?}: {} blocks", metadata.blocks());
+    }
 }

@@ -24,7 +24,7 @@ use super::reparse;
 use super::security;
 use super::sparse;
 use super::sync_group::{Lost, SyncGroup, sync_failed};
-use super::volume::{Volume, kind_of, retry};
+use super::volume::{Volume, kind_of};
 use super::walk;
 use crate::vfs::unix_rights::UnixRights;
 use crate::vfs::{
@@ -89,6 +89,15 @@ impl LocalFile {
     /// The descriptor.
     pub(super) fn fd(&self) -> BorrowedFd<'_> {
         self.0.fd()
+    }
+
+    /// Sets the size. `owner` decides whether the data is sparse: this file, or the one of which it
+    /// holds a stream.
+    pub(super) async fn resize(&self, owner: &LocalFile, len: u64) -> VfsResult<()> {
+        self.must_be_writable()?;
+        end_of(len, 0)?;
+        let owner = owner.clone();
+        self.change(move |opened| sparse::resize(opened.fd(), owner.fd(), len)).await.map(|_| ())
     }
 
     /// Runs `work` on the blocking pool; the descriptor stays open until it has ended.
@@ -263,12 +272,7 @@ impl VfsFile for LocalFile {
     }
 
     async fn set_len(&self, len: u64) -> VfsResult<()> {
-        self.must_be_writable()?;
-        end_of(len, 0)?;
-        let cut = move |opened: &OpenFd| {
-            retry(|| rustix::fs::ftruncate(&opened.fd, len)).map_err(on("truncate"))
-        };
-        self.change(cut).await.map(|_| ())
+        self.resize(self, len).await
     }
 
     async fn allocate(&self, size: u64) -> VfsResult<()> {

@@ -4,13 +4,14 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use bytes::Bytes;
 use holdfast_proto::types::{FileAttributes, FileTime};
-use rustix::fs::{AtFlags, FallocateFlags, Statx, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{AtFlags, Statx, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::dos_attributes::{Changed, DOS_ATTRIBUTE, DosAttributes};
 use super::errno::on;
 use super::journal::device_of;
 use super::reparse;
+use super::reservation::reserve;
 use super::security::store_security;
 use super::sync_group::sync_failed;
 use super::target::Target;
@@ -175,18 +176,6 @@ pub(super) fn set_link_times(link: BorrowedFd<'_>, times: SetTimes) -> VfsResult
     };
     rustix::fs::utimensat(link, c"", &both, AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW)
         .map_err(on("set times"))
-}
-
-/// Allocates space without changing the size. Succeeds on file systems that cannot do so, because
-/// they allocate space when data is written.
-pub(super) fn reserve(fd: BorrowedFd<'_>, size: u64) -> VfsResult<()> {
-    if i64::try_from(size).is_err() {
-        return Err(VfsError::TooLarge);
-    }
-    match retry(|| rustix::fs::fallocate(fd, FallocateFlags::KEEP_SIZE, 0, size)) {
-        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-        Err(errno) => Err(on("allocate space")(errno)),
-    }
 }
 
 /// The name by which clients know an attribute. `None` if it is not an attribute of clients.

@@ -32,6 +32,7 @@ mod read_buffers;
 mod refusal;
 mod removable;
 mod reparse;
+mod reservation;
 mod security;
 mod snapshots;
 mod sparse;

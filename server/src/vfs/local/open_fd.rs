@@ -13,8 +13,8 @@ use rustix::io::{Errno, ReadWriteFlags};
 use super::errno::on;
 use super::in_memory;
 use super::listing::Window;
-use super::metadata;
 use super::read_buffers::ReadBuffer;
+use super::reservation;
 use super::sync_group::{Lost, SyncGroup};
 use super::target::Target;
 use super::volume::{Volume, retry};
@@ -124,7 +124,7 @@ impl OpenFd {
         if size == 0 {
             return Ok(());
         }
-        metadata::reserve(self.fd(), size)
+        reservation::reserve(self.fd(), size)
     }
 }
 

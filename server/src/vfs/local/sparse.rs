@@ -11,8 +11,8 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::errno::on;
-use super::metadata::reserve;
 use super::open_fd::reopen;
+use super::reservation::{reserve, reserve_extension};
 use super::target::Target;
 use super::volume::{Volume, dos_attributes, retry};
 use crate::vfs::{FileKind, VfsError, VfsResult, zeros};
@@ -34,6 +34,16 @@ pub(super) fn set(volume: &Volume, fd: BorrowedFd<'_>, sparse: bool) -> VfsResul
         reserve(writable.as_fd(), len(fd)?.max(1))?;
     }
     volume.mark(&Target::Open(fd), FileAttributes::SPARSE_FILE, sparse)
+}
+
+/// Sets the size of the data in `fd`. Space for added bytes is reserved, unless `owner` is marked as
+/// sparse. That is the same file, or the one of which `fd` holds a stream.
+pub(super) fn resize(fd: BorrowedFd<'_>, owner: BorrowedFd<'_>, new_len: u64) -> VfsResult<()> {
+    let added = len(fd)?..new_len;
+    if !added.is_empty() && !is_marked(owner)? {
+        reserve_extension(fd, added)?;
+    }
+    retry(|| rustix::fs::ftruncate(fd, new_len)).map_err(on("truncate"))
 }
 
 /// Fills a range within the file with zeros. A file that is not sparse keeps its space.

@@ -232,7 +232,7 @@ impl VfsFile for LocalStream {
             Ok(())
         };
         match self.change(len, edit).await? {
-            Some(apart) => apart.set_len(len).await,
+            Some(apart) => apart.resize(&self.0.file, len).await,
             None => Ok(()),
         }
     }
