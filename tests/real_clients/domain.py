@@ -111,7 +111,8 @@ def bad_tickets(member, other):
         "no enabled user with the name of stranger@": lambda: member.refuses(kdc.ticket("stranger")),
         "@OTHER.TEST not found in keytab": lambda: member.refuses(other.ticket("test"), realm=other.realm),
         "the clocks of client and server differ by more than 5 minutes":
-            lambda: "LOGON_FAILURE" in member.smbclient(tickets, before=["faketime", "-f", "+600"]),
+            # The client is refused once, and then succeeds with the server's time.
+            lambda: "f.txt" in member.smbclient(tickets, before=["faketime", "-f", "+600"]),
     }
     with concurrent.futures.ThreadPoolExecutor(len(cases)) as clients:
         refused = {cause: clients.submit(case) for cause, case in cases.items()}

@@ -184,6 +184,8 @@ pub struct Acceptor {
     stage: Stage,
     /// The signature of the list of mechanisms that came with the ticket.
     early_mic: Option<Vec<u8>>,
+    /// The client has got an error token. Samba's client then expects both sides to sign the list of mechanisms.
+    is_retry: bool,
 }
 
 /// The format in which the messages of the mechanism are sent.
@@ -343,7 +345,7 @@ impl Acceptor {
         let mut ticket = Box::new(ticket);
         let reply = ticket.reply.clone();
         let list_mic = self.early_mic.take();
-        if list_mic.is_some() || !self.needs_mic() {
+        if list_mic.is_some() || !(self.needs_mic() || self.is_retry) {
             return self.finish(ticket, &reply, list_mic);
         }
         // RFC 4178 5: whoever sends the last token of the mechanism sends its signature with it.
@@ -356,6 +358,7 @@ impl Acceptor {
     /// Continues after [`Step::Ticket`], if the client can try again with this error token.
     pub fn take_error(&mut self, error: TicketError, error_token: &[u8]) -> Step {
         self.stage = Stage::Refused;
+        self.is_retry = true;
         Step::Retry(error.into(), self.wrap(Some(error_token)))
     }
 
