@@ -394,6 +394,14 @@ pub enum Command {
     },
 
     // Sessions.
+    /// Adds a Kerberos authenticator to the replay cache, or refuses it as [`crate::state::ReplayCache::record`] does.
+    RecordAuthenticator {
+        /// The client's time in the authenticator, in seconds since 1970.
+        time: u64,
+        digest: [u8; 16],
+        /// The wall clock of the submitting node, in seconds since 1970.
+        now: u64,
+    },
     /// Records a successful logon on `life.node`.
     LogOn {
         life: NodeLife,

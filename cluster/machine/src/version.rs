@@ -38,6 +38,8 @@ pub const RENAME_AWAITS_DELETIONS: u32 = 8;
 /// The version since which shares have modes for new files and a rule for directory leases, and changes on the host
 /// break these leases.
 pub const HOST_ACCESS: u32 = 9;
+/// The version since which all nodes share one replay cache for Kerberos.
+pub const REPLAY_CACHE: u32 = 9;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -82,6 +84,7 @@ impl Command {
         match self {
             Command::CloseDisconnected { .. } => 3,
             Command::MarkVolume { .. } => 4,
+            Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,
             Command::Delegate { .. } | Command::RecordFiles { .. } | Command::WatchTree { .. } => {

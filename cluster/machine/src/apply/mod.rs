@@ -187,6 +187,9 @@ impl<'a> Transition<'a> {
             Command::CarryAddresses { life, carries } => self.carry_addresses(*life, *carries),
             Command::ReleaseAddress { life, address } => self.release_address(*life, *address),
             Command::ClientsTold { life, address } => self.clients_told(*life, *address),
+            Command::RecordAuthenticator { time, digest, now } => {
+                self.record_authenticator(*time, *digest, *now)
+            }
             Command::LogOn { .. } => self.log_on(command),
             Command::EndSession { session, how } => self.end_session(*session, *how),
             Command::GrantCreate { intent, file, action, place } => {

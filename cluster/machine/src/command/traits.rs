@@ -80,7 +80,9 @@ impl Command {
             | Command::CancelWait { .. }
             | Command::RecordFiles { .. }
             | Command::EndDuty { .. } => ENDS,
-            Command::LogOn { .. } | Command::ReconnectOpen { .. } => RESTORES,
+            Command::RecordAuthenticator { .. }
+            | Command::LogOn { .. }
+            | Command::ReconnectOpen { .. } => RESTORES,
         }
     }
 

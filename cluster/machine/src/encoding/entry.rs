@@ -46,6 +46,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     CarryAddresses(pb::CarryAddresses) { life: msg, carries: bare },
     ReleaseAddress(pb::ReleaseAddress) { life: msg, address: bare },
     ClientsTold(pb::ClientsTold) { life: msg, address: bare },
+    RecordAuthenticator(pb::RecordAuthenticator) { time: bare, digest: bare, now: bare },
     LogOn(pb::LogOn) {
         life: msg, session: bare, user: bare, client_guid: bare, dialect: bare, path: opt,
         domain_sid: opt

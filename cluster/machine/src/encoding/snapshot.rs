@@ -17,8 +17,8 @@ use crate::command::{IntentId, NodeLife};
 use crate::outcome::Outcome;
 use crate::state::{
     ClusterInfo, Counters, Delegation, DutyRecord, GroupRecord, Indexes, Intent, NameKey, NodeEnd,
-    NodeRecord, NodeStatus, SessionRecord, ShareRecord, State, SubmitHistory, SubmitHistoryParts,
-    UnfitVolume, UserRecord, VolumeMark, Wait, WaitNumber, WaitOn,
+    NodeRecord, NodeStatus, ReplayCache, SessionRecord, ShareRecord, State, SubmitHistory,
+    SubmitHistoryParts, UnfitVolume, UserRecord, VolumeMark, Wait, WaitNumber, WaitOn,
 };
 
 record!(ClusterInfo => pb::ClusterInfo {
@@ -242,6 +242,21 @@ fn domain_user_to_pb((sid, name): (&Sid, &String)) -> pb::DomainUser {
     pb::DomainUser { sid: Some(sid.to_pb()), name: name.clone() }
 }
 
+fn authenticator_to_pb((time, digest): &(u64, [u8; 16])) -> pb::Authenticator {
+    pb::Authenticator { time: *time, digest: digest.to_pb() }
+}
+
+fn replay_cache_from_pb(
+    rows: Vec<pb::Authenticator>,
+    forgotten_before: u64,
+) -> Result<ReplayCache, EncodingError> {
+    let mut authenticators = OrdSet::new();
+    for row in rows {
+        authenticators.insert((row.time, Encoded::from_pb(row.digest)?));
+    }
+    Ok(ReplayCache { authenticators, forgotten_before })
+}
+
 /// Encodes a snapshot. Equal states give equal bytes.
 pub fn encode_snapshot(state: &State) -> Bytes {
     let pairs = pb::Snapshot {
@@ -264,6 +279,8 @@ pub fn encode_snapshot(state: &State) -> Bytes {
         delegations: state.delegations.iter().map(|(dir, it)| (*dir, it.clone()).to_pb()).collect(),
         domain_users: state.domain_users.iter().map(domain_user_to_pb).collect(),
         groups: state.groups.values().map(Encoded::to_pb).collect(),
+        authenticators: state.replay_cache.authenticators.iter().map(authenticator_to_pb).collect(),
+        authenticators_forgotten_before: state.replay_cache.forgotten_before,
     };
     pairs.encode_to_vec().into()
 }
@@ -284,10 +301,12 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, EncodingError> {
 }
 
 fn tables(message: pb::Snapshot) -> Result<State, EncodingError> {
+    let forgotten_before = message.authenticators_forgotten_before;
     let mut state = State {
         time: Encoded::from_pb(message.time)?,
         cluster: message.cluster.map(Encoded::from_pb).transpose()?,
         counters: must(message.counters, "counters")?,
+        replay_cache: replay_cache_from_pb(message.authenticators, forgotten_before)?,
         ..State::default()
     };
     for node in message.nodes {

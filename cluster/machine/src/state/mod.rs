@@ -98,6 +98,7 @@ pub struct State {
     pub(crate) domain_users: OrdMap<Sid, String>,
     pub(crate) groups: OrdMap<FoldedName, GroupRecord>,
     pub(crate) sessions: OrdMap<SessionId, SessionRecord>,
+    pub(crate) replay_cache: ReplayCache,
     pub(crate) files: OrdMap<FileKey, Arc<FileState>>,
     pub(crate) intents: OrdMap<IntentId, Arc<Intent>>,
     pub(crate) duties: OrdMap<DutyId, Arc<DutyRecord>>,

@@ -577,7 +577,7 @@ mod tests {
                 "Snapshot",
                 "cluster shares users groups addresses",
                 "format time counters nodes sessions files intents duties waits windows carriers removed_nodes \
-                 delegations domain_users",
+                 delegations domain_users authenticators authenticators_forgotten_before",
             ),
         ];
         for (file, message, kept, left_out) in exported {

@@ -15,6 +15,10 @@ impl Transition<'_> {
             return Err(Refusal::InvalidParameter);
         }
         cluster.domain = settings.cloned();
+        if settings.is_none() {
+            // The remedy after the clocks of the whole domain were set back.
+            self.state.replay_cache.forgotten_before = 0;
+        }
         Ok(Outcome::Done)
     }
 }
