@@ -1,13 +1,18 @@
 //! Work items that tasks of this node are finishing. One task at a time has an item, and
 //! [`crate::tasks::reconciler`] leaves such items alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use holdfast_cluster::command::{DutyId, IntentId, OpenRef};
 use holdfast_proto::types::SessionId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use crate::vfs::VfsResult;
+
+/// The most results of duties that are kept for late requests.
+const DUTY_RESULTS_MAX: usize = 8_192;
 
 /// Something that the log has decided and that this node has to finish.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -31,6 +36,8 @@ pub struct ActiveWork {
     /// Sessions that may have an open that their table lacks, because a CREATE got no reply from
     /// the cluster.
     unanswered: Mutex<BTreeSet<SessionId>>,
+    /// Results of the latest duties, oldest first. The reconciler may carry a duty out before its request gets its turn.
+    duty_results: Mutex<VecDeque<(DutyId, VfsResult<()>)>>,
     released: Notify,
 }
 
@@ -66,6 +73,21 @@ impl ActiveWork {
     /// True if a task is finishing the work item.
     pub fn contains(&self, matter: WorkItem) -> bool {
         self.items.lock().contains(&matter)
+    }
+
+    /// Records what the storage has answered to a duty.
+    pub fn record_duty_result(&self, duty: DutyId, result: VfsResult<()>) {
+        let mut results = self.duty_results.lock();
+        if results.len() == DUTY_RESULTS_MAX {
+            results.pop_front();
+        }
+        results.push_back((duty, result));
+    }
+
+    /// The result of a duty that a task of this node has carried out lately.
+    pub fn duty_result(&self, duty: DutyId) -> Option<VfsResult<()>> {
+        let results = self.duty_results.lock();
+        results.iter().rfind(|(id, _)| *id == duty).map(|(_, result)| result.clone())
     }
 
     /// Records that a CREATE of the session got no reply from the cluster.

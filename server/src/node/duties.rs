@@ -16,6 +16,7 @@ use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
 use tracing::{debug, info, warn};
 
 use crate::node::active_work::WorkItem;
+use crate::node::opens::gate::GateError;
 use crate::node::request::Failure;
 use crate::node::{Node, places};
 use crate::ports::{SubmitError, Vfs};
@@ -47,8 +48,12 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             .enter_for_node(|state| state.duty(duty.id).is_some_and(|record| record.owner == life));
         let permit = match entered.await {
             Ok(permit) => permit,
-            // The duty was carried out, or this incarnation has ended and another node gets the
-            // duty.
+            // Another task of this node came first. Without its result, the client has to find out
+            // on a new connection.
+            Err(GateError::Lost) if node.cluster.state().duty(duty.id).is_none() => {
+                return node.active_work.duty_result(duty.id).unwrap_or(Err(VfsError::Unavailable));
+            }
+            // This incarnation has ended, and another node gets the duty.
             Err(_) => return Err(VfsError::Fenced),
         };
         note_creation(node, &duty.kind).await;
@@ -66,6 +71,7 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
             other => break other,
         }
     };
+    node.active_work.record_duty_result(duty.id, result.clone());
     gap::pass(Gap::StorageToDecision).await;
     if let Err(error) = &result {
         let (step, path) = described(&duty.kind);

@@ -6,7 +6,10 @@
 //!
 //! The reconciler therefore regularly compares the replicated state with this node's tables. It finishes
 //! whatever no task has worked on in two successive scans. An open that its client can request
-//! again gets more time.
+//! again gets more time, and so does an intent whose request has not given up.
+//!
+//! On an overloaded node a request can get its turn seconds after the decision, so that the reconciler
+//! comes first. The request must cope with that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{EndHow, OpenRef};
 use holdfast_cluster::sometimes;
-use holdfast_cluster::state::{Open, State};
+use holdfast_cluster::state::{Intent, Open, State};
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
@@ -22,12 +25,14 @@ use crate::node::active_work::WorkItem;
 use crate::node::session::{end_session, end_unserved_session};
 use crate::node::{Node, duties};
 
-/// Pause between two scans. Longer than a reply of the log takes to reach its request.
+/// Pause between two scans.
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of successive scans that have to find an item before it is finished.
 const SCANS_BEFORE_ACTION: u32 = 2;
 /// Number of scans for an open that its client can request again. The client has given up by then.
 const SCANS_BEFORE_CLIENTS_OPEN: u32 = 15;
+/// Number of scans for an intent of a session in which no CREATE has given up. Its request is most likely only late.
+const SCANS_BEFORE_AWAITED_INTENT: u32 = 15;
 
 /// Scans regularly, as long as the node lives.
 pub async fn watch(node: Arc<Node>) {
@@ -79,14 +84,20 @@ fn unattended(node: &Node) -> Vec<(WorkItem, u32)> {
     let (state, life) = (node.cluster.state(), node.cluster.life());
     let intents = state.intents().filter(|(_, intent)| intent.owner == life);
     let duties = state.duties().filter(|record| record.owner == life);
+    let sessions = node.active_work.unanswered(|id| node.sessions.get(id).is_some());
+    let scans_for = |intent: &Intent| {
+        let session = node.sessions.get(intent.terms.session);
+        let is_served = session.is_some_and(|session| !session.is_closing());
+        let is_awaited = is_served && !intent.orphaned && !sessions.contains(&intent.terms.session);
+        if is_awaited { SCANS_BEFORE_AWAITED_INTENT } else { SCANS_BEFORE_ACTION }
+    };
     let mut found: Vec<_> =
-        intents.map(|(id, _)| (WorkItem::Intent(id), SCANS_BEFORE_ACTION)).collect();
+        intents.map(|(id, intent)| (WorkItem::Intent(id), scans_for(intent))).collect();
     found.extend(duties.map(|record| (WorkItem::Duty(record.duty.id), SCANS_BEFORE_ACTION)));
     let unserved = state
         .sessions()
         .filter(|(id, session)| session.life == life && node.sessions.get(*id).is_none());
     found.extend(unserved.map(|(id, _)| (WorkItem::Session(id), SCANS_BEFORE_ACTION)));
-    let sessions = node.active_work.unanswered(|id| node.sessions.get(id).is_some());
     for session in sessions {
         found.extend(unknown_opens(node, &state, session));
     }

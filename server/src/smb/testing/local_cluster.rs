@@ -12,6 +12,7 @@ use holdfast_cluster::effect::{Effect, EffectId};
 use holdfast_cluster::members::{ChangeStep, Member, MemberChange};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::peer::{PeerReply, PeerRequest, PeerSilent};
+use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::{Applied, Entry, State, TransientOpen};
 use holdfast_cluster::version;
 use holdfast_proto::types::{FileKey, Guid, Incarnation, NodeId};
@@ -32,6 +33,8 @@ pub(crate) struct LocalCluster {
     late: AtomicBool,
     ended: AtomicBool,
     forgetful: AtomicBool,
+    /// The next submit returns its outcome only after this signal is raised.
+    delay: Mutex<Option<Arc<Signal>>>,
     reported: Mutex<Vec<NodeLife>>,
     /// Answers requests that this node sends to itself.
     peers: OnceLock<Arc<dyn PeerHandler>>,
@@ -102,6 +105,7 @@ impl LocalCluster {
             late: AtomicBool::new(false),
             ended: AtomicBool::new(false),
             forgetful: AtomicBool::new(false),
+            delay: Mutex::default(),
             reported: Mutex::default(),
             peers: OnceLock::new(),
         };
@@ -132,6 +136,11 @@ impl LocalCluster {
     /// Treats the next submit as one whose outcome the cluster has forgotten.
     pub(crate) fn forget_next(&self) {
         self.forgetful.store(true, Ordering::Relaxed);
+    }
+
+    /// Applies the next submit at once, but delays its task until the returned signal is raised.
+    pub(crate) fn delay_next_outcome(&self) -> Arc<Signal> {
+        Arc::clone(self.delay.lock().insert(Arc::default()))
     }
 
     /// The nodes that were reported as stuck, in order.
@@ -237,7 +246,12 @@ impl Cluster for LocalCluster {
         if self.forgetful.swap(false, Ordering::Relaxed) {
             return Ok(Outcome::Refused(Refusal::InsufficientResources));
         }
-        Ok(self.apply(command))
+        let outcome = self.apply(command);
+        let delay = self.delay.lock().take();
+        if let Some(delay) = delay {
+            delay.wait().await;
+        }
+        Ok(outcome)
     }
 
     async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {

@@ -30,6 +30,7 @@ use crate::node::Node;
 use crate::ports::{Cluster, Vfs};
 use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
+use crate::smb::tests::info::rename;
 use crate::tasks::reconciler::Reconciler;
 use crate::vfs::VfsError;
 use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
@@ -453,4 +454,50 @@ async fn an_open_whose_answer_is_lost_with_its_connection_is_closed() {
     held.raise();
     until(|| cluster.state().open_count() == 0).await;
     assert_eq!(status(&mut second, open("f", OPEN)).await, NtStatus::SUCCESS);
+}
+
+/// On an overloaded node, a request can get its turn seconds after the cluster's decision.
+#[tokio::test]
+async fn a_late_create_succeeds_also_after_the_reconciler_has_withdrawn_its_intent() {
+    let (node, cluster, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    for name in ["new", "base:stream"] {
+        let turn = cluster.delay_next_outcome();
+        let overtake = async {
+            until(|| cluster.state().intents().count() == 1).await;
+            let mut reconciler = Reconciler::default();
+            reconciler.scan(&node);
+            reconciler.scan(&node);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            assert_eq!(cluster.state().intents().count(), 1, "its request has not given up");
+            for _ in 0..20 {
+                reconciler.scan(&node);
+            }
+            until(|| cluster.state().intents().count() == 0).await;
+            turn.raise();
+        };
+        let (file, ()) =
+            tokio::join!(opened(&mut client, open(name, CreateDisposition::CREATE)), overtake);
+        close(&mut client, file).await;
+    }
+}
+
+#[tokio::test]
+async fn a_late_rename_gets_the_result_of_the_reconciler() {
+    let (node, cluster, _) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = opened(&mut client, open("old", OPEN_IF)).await;
+    let turn = cluster.delay_next_outcome();
+    let overtake = async {
+        until(|| cluster.state().duties().count() == 1).await;
+        let mut reconciler = Reconciler::default();
+        reconciler.scan(&node);
+        reconciler.scan(&node);
+        until(|| cluster.state().duties().count() == 0).await;
+        turn.raise();
+    };
+    let (response, ()) = tokio::join!(client.try_call(rename(file, "new", false)), overtake);
+    assert!(!cluster.node_lease().is_fenced(), "the node has ended itself");
+    assert_eq!(response.expect("a response").0.status, NtStatus::SUCCESS);
+    assert_eq!(status(&mut client, open("new", OPEN)).await, NtStatus::SUCCESS);
 }

@@ -77,6 +77,9 @@ pub(super) async fn run(
         Settled::Refused(refusal) => Err(refusal.into()),
         Settled::Decided(Outcome::Intent { intent, index, broken }) => {
             let held = ctx.node.active_work.claim(WorkItem::Intent(intent)).await;
+            if is_overtaken(ctx, intent) {
+                return Ok(Attempt::LookAgain);
+            }
             let attempt = carry_out(ctx, plan, resolved, step, intent).await;
             drop(held);
             if let Err(failure) = &attempt {
@@ -111,14 +114,20 @@ pub(super) async fn make_unopened(
         target: None,
         directory: false,
     };
-    let intent = match settle(&ctx.node, &ctx.pending, command).await? {
-        // Another request has created it.
-        Settled::Refused(Refusal::PlaceChanged) => return Ok(()),
-        Settled::Refused(refusal) => return Err(refusal.into()),
-        Settled::Decided(Outcome::Intent { intent, .. }) => intent,
-        Settled::Decided(other) => return Err(register_open::unexpected("a create", &other)),
-    };
+    let settled = settle(&ctx.node, &ctx.pending, command).await;
+    let intent =
+        match settled.inspect_err(|_| ctx.node.active_work.note_unanswered(ctx.session.id))? {
+            // Another request has created it.
+            Settled::Refused(Refusal::PlaceChanged) => return Ok(()),
+            Settled::Refused(refusal) => return Err(refusal.into()),
+            Settled::Decided(Outcome::Intent { intent, .. }) => intent,
+            Settled::Decided(other) => return Err(register_open::unexpected("a create", &other)),
+        };
     let held = ctx.node.active_work.claim(WorkItem::Intent(intent)).await;
+    if is_overtaken(ctx, intent) {
+        // The caller looks the name up again.
+        return Ok(());
+    }
     let made = match at_storage(ctx, plan, resolved, step, intent).await {
         Ok(Ok(Made::File { file, .. })) => end(ctx, intent, file.key).await,
         Ok(Ok(Made::NameChanged)) => fail(ctx, intent).await,
@@ -130,6 +139,13 @@ pub(super) async fn make_unopened(
         finish_later(ctx, intent, failure);
     }
     made
+}
+
+/// True if the request got its turn so late that the reconciler has withdrawn its intent, and the client still waits for
+/// the response. The request has not touched the storage, so that it can start again.
+fn is_overtaken(ctx: &RequestContext, intent: IntentId) -> bool {
+    let is_awaited = !ctx.pending.is_cancelled() && !ctx.connection.is_closed();
+    is_awaited && ctx.node.cluster.state().intent(intent).is_none()
 }
 
 /// Carries out an intent, from the storage step to the grant. If the storage refuses the step, the
