@@ -2,15 +2,18 @@
 //! run, which ask a domain controller.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_proto::auth::pac::{GroupMembership, LogonInformation};
 use holdfast_proto::crypto::Key128;
 use holdfast_proto::rpc::lsarpc::SidUse;
 use holdfast_proto::types::Sid;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tracing::debug;
 
 use super::domain_names::{DomainAccount, DomainDirectory, DomainPrincipal, DomainQuestion};
@@ -20,16 +23,24 @@ use super::domain_passwords::{DomainPasswords, PasswordRequest, VerifiedPassword
 const LOGONS_MAX: usize = 4;
 /// The most questions for names that wait for winbind at the same time.
 const LOOKUPS_MAX: usize = 4;
-/// How long a program may run, in seconds.
-const PROGRAM_SECONDS: &str = "5";
-/// Last part of the SID of the primary group that domain users usually have. Winbind does not tell it.
-const DOMAIN_USERS: u32 = 513;
+/// How long a program may run, in seconds. On a busy host, winbind needs several seconds to connect to a controller.
+const PROGRAM_SECONDS: &str = "15";
+/// How long the separator that winbind has reported is used.
+const SEPARATOR_LIFE: Duration = Duration::from_secs(60);
+/// What `wbinfo` prints if it cannot connect to winbind, or to its privileged socket.
+const NOT_AVAILABLE: &str = "WBC_ERR_WINBIND_NOT_AVAILABLE";
+/// What `ntlm_auth` prints in these cases.
+const NO_REPLY: &str = "Reading winbind reply failed";
+/// Remedy for a node that may not use winbind's privileged socket.
+const JOIN_THE_GROUP: &str =
+    "add the user of the node to the group winbindd_priv (Fedora: wbpriv), and restart the node";
 
 /// The winbind service of this host.
 #[derive(Debug)]
 pub struct Winbind {
     logons: Arc<Semaphore>,
     lookups: Arc<Semaphore>,
+    separator: Arc<Separator>,
 }
 
 impl Default for Winbind {
@@ -37,31 +48,64 @@ impl Default for Winbind {
         Winbind {
             logons: Arc::new(Semaphore::new(LOGONS_MAX)),
             lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            separator: Arc::default(),
         }
     }
+}
+
+/// The character that winbind puts between a domain and a name: `winbind separator` in smb.conf.
+#[derive(Debug, Default)]
+pub(super) struct Separator {
+    /// The last answer, and when it was given.
+    cached: Mutex<Option<(char, Instant)>>,
+}
+
+impl Separator {
+    /// Blocks while winbind is asked.
+    pub(super) fn get(&self) -> Result<char, String> {
+        let cached = *self.cached.lock();
+        if let Some((separator, _)) = cached.filter(|(_, at)| at.elapsed() < SEPARATOR_LIFE) {
+            return Ok(separator);
+        }
+        let answer = run("wbinfo", &["--separator".to_owned()], "")?;
+        let separator = answer.chars().next().ok_or("wbinfo reports no separator")?;
+        *self.cached.lock() = Some((separator, Instant::now()));
+        Ok(separator)
+    }
+}
+
+/// Spells `DOMAIN\name` as winbind does.
+pub(super) fn with_separator(name: &str, separator: char) -> String {
+    name.replacen('\\', separator.encode_utf8(&mut [0; 4]), 1)
 }
 
 #[async_trait]
 impl DomainPasswords for Winbind {
     async fn verify(&self, request: PasswordRequest) -> Result<VerifiedPassword, String> {
+        let separator = Arc::clone(&self.separator);
         blocking(&self.logons, move || {
             let key = password_key(&request)?;
+            let separator = separator.get()?;
             let name = match request.domain.is_empty() {
                 true => request.user,
-                false => format!(r"{}\{}", request.domain, request.user),
+                false => format!("{}{separator}{}", request.domain, request.user),
             };
-            Ok(VerifiedPassword {
-                key,
-                account: account(&first_word(&ask("--name-to-sid", &name)?))?,
-            })
+            let sid = first_word(&ask("--name-to-sid", &name)?);
+            Ok(VerifiedPassword { key, account: account(&sid, separator)? })
         })
         .await
     }
 
     async fn domain(&self) -> Result<String, String> {
-        let name = blocking(&self.logons, || run("wbinfo", &["--own-domain".to_owned()], ""));
-        let name = name.await?.trim().to_owned();
-        if name.is_empty() { Err("winbind is in no domain".to_owned()) } else { Ok(name) }
+        blocking(&self.lookups, || {
+            let name = run("wbinfo", &["--own-domain".to_owned()], "")?.trim().to_owned();
+            if name.is_empty() {
+                return Err("winbind is in no domain".to_owned());
+            }
+            check_secret()?;
+            Ok(name)
+        })
+        .await
     }
 }
 
@@ -69,19 +113,38 @@ impl DomainPasswords for Winbind {
 impl DomainDirectory for Winbind {
     async fn find(&self, question: &DomainQuestion) -> Option<DomainPrincipal> {
         let question = question.clone();
+        let separator = Arc::clone(&self.separator);
         let found = blocking(&self.lookups, move || {
+            let separator = separator.get()?;
             let sid = match &question {
                 DomainQuestion::Sid(sid) => sid.to_string(),
-                DomainQuestion::Name(name) => first_word(&ask("--name-to-sid", name.as_str())?),
+                DomainQuestion::Name(name) => {
+                    first_word(&ask("--name-to-sid", &with_separator(name.as_str(), separator))?)
+                }
             };
-            principal(&sid, &ask("--sid-to-name", &sid)?)
+            principal(&sid, &ask("--sid-to-name", &sid)?, separator)
         });
         found.await.inspect_err(|why| debug!(%why, "a name of a domain is unknown")).ok()
     }
 
     async fn account(&self, user: &Sid) -> Option<DomainAccount> {
         let sid = user.to_string();
-        blocking(&self.lookups, move || account(&sid)).await.ok()
+        let separator = Arc::clone(&self.separator);
+        blocking(&self.lookups, move || account(&sid, separator.get()?)).await.ok()
+    }
+}
+
+/// Checks what the verification of a password needs from a running winbind: access to its privileged socket, and an account
+/// that a domain controller accepts.
+fn check_secret() -> Result<(), String> {
+    let output = output_of("wbinfo", &["--check-secret".to_owned()], "")?;
+    if output.status.success() {
+        Ok(())
+    } else if String::from_utf8_lossy(&output.stderr).contains(NOT_AVAILABLE) {
+        Err(format!("this node may not use winbind's privileged socket: {JOIN_THE_GROUP}"))
+    } else {
+        let why = failure_of("wbinfo", &output);
+        Err(format!("winbind cannot log on at a domain controller (see `wbinfo -t`): {why}"))
     }
 }
 
@@ -112,8 +175,17 @@ fn sids(output: &str) -> impl Iterator<Item = Sid> + '_ {
     output.lines().filter_map(|line| line.trim().parse().ok())
 }
 
-/// Runs a program and returns its output. Arguments are never read by a shell.
+/// Runs a program that must succeed, and returns its output.
 fn run(program: &str, arguments: &[String], input: &str) -> Result<String, String> {
+    let output = output_of(program, arguments, input)?;
+    if !output.status.success() {
+        return Err(failure_of(program, &output));
+    }
+    String::from_utf8(output.stdout).map_err(|_| format!("{program}: not UTF-8"))
+}
+
+/// Runs a program. Arguments are never read by a shell.
+fn output_of(program: &str, arguments: &[String], input: &str) -> Result<Output, String> {
     let mut child = Command::new("timeout")
         .args([PROGRAM_SECONDS, program])
         .args(arguments)
@@ -125,17 +197,18 @@ fn run(program: &str, arguments: &[String], input: &str) -> Result<String, Strin
     if let Some(mut stdin) = child.stdin.take() {
         stdin.write_all(input.as_bytes()).map_err(|error| format!("{program}: {error}"))?;
     }
-    let output = child.wait_with_output().map_err(|error| format!("{program}: {error}"))?;
-    if output.status.success() {
-        return String::from_utf8(output.stdout).map_err(|_| format!("{program}: not UTF-8"));
-    }
+    child.wait_with_output().map_err(|error| format!("{program}: {error}"))
+}
+
+/// Why a program has failed.
+fn failure_of(program: &str, output: &Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
     let why = match output.status.code() {
         Some(124) => "it had to be killed",
         Some(126 | 127) => "it cannot be run; install the package winbind",
         _ => said.lines().next_back().unwrap_or("it has failed"),
     };
-    Err(format!("{program}: {}", why.escape_debug()))
+    format!("{program}: {}", why.escape_debug())
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -167,6 +240,11 @@ fn key_in(output: &str) -> Result<Key128, String> {
     };
     if field("Authenticated") != Some("Yes") {
         let why = field("Authentication-Error").unwrap_or("no answer");
+        if why.starts_with(NO_REPLY) {
+            return Err(format!(
+                "ntlm_auth cannot reach winbind: start winbind, or {JOIN_THE_GROUP}"
+            ));
+        }
         return Err(format!("a domain controller refuses the password: {}", why.escape_debug()));
     }
     let digits = field("User-Session-Key").unwrap_or_default();
@@ -177,18 +255,19 @@ fn key_in(output: &str) -> Result<Key128, String> {
 }
 
 /// Finds a user with all groups.
-fn account(sid: &str) -> Result<DomainAccount, String> {
-    let user = user_of(sid, &ask("--sid-to-name", sid)?, &ask("--user-sids", sid)?)?;
+fn account(sid: &str, separator: char) -> Result<DomainAccount, String> {
+    let user = principal(sid, &ask("--sid-to-name", sid)?, separator)?;
+    let user = with_groups(user, &ask("--user-sids", sid)?);
     let realm = realm_of(&user, &ask("--domain-info", &user.domain)?);
     Ok(DomainAccount { user, realm })
 }
 
 /// Reads a SID and the name that `wbinfo` tells for it: `DOMAIN\name 2`. The number is the type, as in [MS-LSAT] 2.2.13.
-fn principal(sid: &str, full_name: &str) -> Result<DomainPrincipal, String> {
+fn principal(sid: &str, full_name: &str, separator: char) -> Result<DomainPrincipal, String> {
     let unknown = || format!("winbind does not know {}", full_name.trim().escape_debug());
     let sid: Sid = sid.parse().map_err(|_| unknown())?;
     let (full_name, kind) = full_name.trim_end().rsplit_once(' ').ok_or_else(unknown)?;
-    let (domain, name) = full_name.split_once('\\').ok_or_else(unknown)?;
+    let (domain, name) = full_name.split_once(separator).ok_or_else(unknown)?;
     let kind = SidUse(kind.parse().map_err(|_| unknown())?);
     Ok(DomainPrincipal { sid, kind, domain: domain.to_owned(), name: name.to_owned() })
 }
@@ -206,22 +285,50 @@ fn realm_of(user: &LogonInformation, description: &str) -> String {
     }
 }
 
-/// Combines the answers of `wbinfo`: the user's SID, `DOMAIN\user 1`, and a SID in each line.
-fn user_of(sid: &str, full_name: &str, groups: &str) -> Result<LogonInformation, String> {
-    let DomainPrincipal { sid, domain, name, .. } = principal(sid, full_name)?;
-    let domain_sid = sid.parent().ok_or("winbind returns a SID without a domain")?;
-    let primary_group =
-        domain_sid.child(DOMAIN_USERS).ok_or("the SID of the domain is too long")?;
-    let groups = sids(groups)
-        .filter(|group| *group != sid)
-        .map(|sid| GroupMembership { sid, enabled: true, deny_only: false })
-        .collect();
-    Ok(LogonInformation { user: name, domain, sid, primary_group, groups })
+/// Adds the answer of `wbinfo --user-sids`, a SID in each line: the user, the primary group, and the other groups.
+fn with_groups(user: DomainPrincipal, listed: &str) -> LogonInformation {
+    let DomainPrincipal { sid, domain, name, .. } = user;
+    let groups: Vec<Sid> = sids(listed).filter(|group| *group != sid).collect();
+    // The primary group grants rights, so it must be a listed one. The user's own SID grants no further right.
+    let primary_group = groups.iter().find(|group| group.parent() == sid.parent());
+    let primary_group = primary_group.unwrap_or(&sid).clone();
+    let membership = |sid| GroupMembership { sid, enabled: true, deny_only: false };
+    let groups = groups.into_iter().map(membership).collect();
+    LogonInformation { user: name, domain, sid, primary_group, groups }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn user_of(sid: &str, full_name: &str, groups: &str) -> Result<LogonInformation, String> {
+        Ok(with_groups(principal(sid, full_name, '\\')?, groups))
+    }
+
+    #[test]
+    fn an_account_gets_only_the_groups_that_winbind_lists() {
+        let computer = "S-1-5-21-1-2-3-1103";
+        let primary_group = |listed: &str| {
+            let user = user_of(computer, "HF\\pc1$ 1\n", listed).unwrap();
+            user.primary_group.to_string()
+        };
+        let listed = "S-1-5-21-1-2-3-1103\nS-1-5-21-1-2-3-515\nS-1-5-21-1-2-3-1200\n";
+        assert_eq!(primary_group(listed), "S-1-5-21-1-2-3-515");
+        assert_eq!(primary_group("S-1-5-21-1-2-3-1103\nS-1-5-32-544\n"), computer);
+    }
+
+    #[test]
+    fn names_are_spelt_with_the_separator_of_winbind() {
+        assert_eq!(with_separator(r"HF\c++ team", '+'), "HF+c++ team");
+        let group = principal("S-1-5-21-1-2-3-1200", "HF+c++ team 2\n", '+').unwrap();
+        assert_eq!((&*group.domain, &*group.name), ("HF", "c++ team"));
+    }
+
+    #[test]
+    fn an_unreachable_winbind_is_not_reported_as_a_wrong_password() {
+        let answer = "Authenticated: No\nAuthentication-Error: Reading winbind reply failed!\n.\n";
+        assert!(key_in(answer).unwrap_err().contains("winbindd_priv"));
+    }
 
     #[test]
     fn answers_are_read() {
@@ -241,7 +348,7 @@ mod tests {
         assert_eq!(realm_of(&user, described), "hf.test");
         let other = user_of("S-1-5-21-9-2-3-1103", "HF\\john 1\n", sids).unwrap();
         assert_eq!(realm_of(&other, described), "", "another domain with the same short name");
-        let group = principal("S-1-5-21-1-2-3-513", "HF\\Domain Users 2\n").unwrap();
+        let group = principal("S-1-5-21-1-2-3-513", "HF\\Domain Users 2\n", '\\').unwrap();
         assert_eq!(
             (&*group.domain, &*group.name, group.kind),
             ("HF", "Domain Users", SidUse::GROUP)
