@@ -31,6 +31,8 @@ struct User {
     name: String,
     sid: Sid,
     groups: Vec<Sid>,
+    /// The primary group that winbind reports. None: as in [`Token::new`].
+    primary_group: Option<Sid>,
 }
 
 /// The file or folder, with everything that limits access to it.
@@ -59,7 +61,8 @@ pub(super) async fn explain(
     let names = Names::of(&state, node)?;
     names.look_up(node, [&request.user].into_iter(), [].iter()).await;
     let user = find_user(node, &names, &request.user).await?;
-    let token = Token::new(&user.sid, &user.groups);
+    let primary_group = user.primary_group.as_ref();
+    let token = Token { primary_group, ..Token::new(&user.sid, &user.groups) };
     let path = request.path.trim_matches('/');
     let (share, inner) = path.split_once('/').unwrap_or((path, ""));
     let record = state
@@ -87,18 +90,23 @@ async fn find_user(node: &Node, names: &Names<'_>, name: &str) -> Result<User, S
         let sid = names.sid(name)?;
         let account = node.domain_names.account(&sid).await.zip(state.domain());
         let user = account.map(|(account, domain)| DomainUser::of_account(account, domain));
-        let (name, mut groups) = match user {
-            Some(user) => (user.name, user.groups),
-            None => (name.to_owned(), Vec::new()),
+        let (name, mut groups, primary_group) = match user {
+            Some(user) => (user.name, user.groups, Some(user.primary_group)),
+            None => (name.to_owned(), Vec::new(), None),
         };
-        groups.extend(node.unix_ids(&name).await.iter().flat_map(UnixIds::sids));
-        return Ok(User { name, sid, groups });
+        groups.extend(unix_sids(node, &name).await?);
+        return Ok(User { name, sid, groups, primary_group });
     };
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
     let name = record.settings.name.clone();
     let mut groups = groups_of(&state, cluster_id, record);
-    groups.extend(node.unix_ids(&name).await.iter().flat_map(UnixIds::sids));
-    Ok(User { name, sid: sid_of(cluster_id, record), groups })
+    groups.extend(unix_sids(node, &name).await?);
+    Ok(User { name, sid: sid_of(cluster_id, record), groups, primary_group: None })
+}
+
+async fn unix_sids(node: &Node, user: &str) -> Result<Vec<Sid>, Status> {
+    let ids = node.unix_ids(user).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    Ok(ids.iter().flat_map(UnixIds::sids).collect())
 }
 
 async fn find_object(

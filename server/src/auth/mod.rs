@@ -36,7 +36,7 @@ pub use kerberos::{
 };
 #[cfg(not(madsim))]
 pub use system_kerberos::SystemKerberos;
-pub use unix_ids::{HostUsers, UnixIds};
+pub use unix_ids::{HostUsers, NameServiceError, UnixIds};
 pub use user_sid::{groups_in_settings, groups_of, sid_of, sid_of_group, user_sid};
 #[cfg(not(madsim))]
 pub use winbind::Winbind;

@@ -22,9 +22,21 @@ impl UnixIds {
     }
 }
 
+/// Reason why it is unknown whether the host has a user.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum NameServiceError {
+    #[error("the host's name service does not answer: check it with `getent passwd` and `id`")]
+    NoAnswer,
+    #[error("the host's name service has failed: {0}")]
+    Failed(String),
+}
+
 /// Finds users of the host.
 #[async_trait]
 pub trait HostUsers: Send + Sync + fmt::Debug {
-    /// The user with this name. `None` if the host has none, or if its name service does not reply in time.
-    async fn find(&self, name: &str) -> Option<UnixIds>;
+    /// The user with this name. `None` if the host has none.
+    ///
+    /// # Errors
+    /// The name service gives no answer. The user must not act without the ids: they grant rights, and also deny them.
+    async fn find(&self, name: &str) -> Result<Option<UnixIds>, NameServiceError>;
 }

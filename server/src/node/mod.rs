@@ -30,7 +30,8 @@ use holdfast_proto::types::{ClientGuid, SessionId, VolumeId};
 use parking_lot::Mutex;
 
 use crate::auth::{
-    DomainNames, DomainPasswords, DomainQuestion, HostUsers, Kerberos, Offer, UnixIds,
+    DomainNames, DomainPasswords, DomainQuestion, HostUsers, Kerberos, NameServiceError, Offer,
+    UnixIds,
 };
 use crate::host::addresses::{Interface, NodeAddresses};
 use crate::host::audit::{AuditEvent, AuditKind, AuditLog};
@@ -186,11 +187,11 @@ impl Node {
         troubles
     }
 
-    /// The Unix ids of a client's user.
-    pub async fn unix_ids(&self, user: &str) -> Option<UnixIds> {
+    /// The Unix ids of a client's user. None if the host has no such user.
+    pub async fn unix_ids(&self, user: &str) -> Result<Option<UnixIds>, NameServiceError> {
         match self.host_users.get() {
             Some(users) => users.find(user).await,
-            None => None,
+            None => Ok(None),
         }
     }
 

@@ -15,7 +15,7 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{AccessMask, Dialect, SessionId, ShareAccess, VolumeId};
 
-use crate::auth::{HostUsers, UnixIds};
+use crate::auth::{HostUsers, NameServiceError, UnixIds};
 use crate::node::Node;
 use crate::ports::Cluster;
 use crate::smb::testing;
@@ -104,9 +104,30 @@ struct OneUser;
 
 #[async_trait]
 impl HostUsers for OneUser {
-    async fn find(&self, name: &str) -> Option<UnixIds> {
-        (name == USER).then(|| UnixIds { user: 1001, groups: vec![100, 1001] })
+    async fn find(&self, name: &str) -> Result<Option<UnixIds>, NameServiceError> {
+        Ok((name == USER).then(|| UnixIds { user: 1001, groups: vec![100, 1001] }))
     }
+}
+
+#[derive(Debug)]
+struct SilentNameService;
+
+#[async_trait]
+impl HostUsers for SilentNameService {
+    async fn find(&self, _name: &str) -> Result<Option<UnixIds>, NameServiceError> {
+        Err(NameServiceError::NoAnswer)
+    }
+}
+
+#[tokio::test]
+async fn no_session_begins_while_the_unix_ids_are_unknown() {
+    let (node, _) = node();
+    node.set_host_users(Arc::new(SilentNameService));
+    let mut client = WireClient::connect(&node);
+    client.negotiate().await;
+    let status = client.log_on(USER, PASSWORD, SessionId(0)).await;
+    assert_eq!(status, NtStatus::NO_LOGON_SERVERS);
+    assert!(node.sessions.is_empty());
 }
 
 /// Creates a file with the descriptor that follows from this owner and mode.

@@ -7,8 +7,8 @@ use holdfast_cluster::command::{Command, EndHow};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{PreauthHash, SessionKeys};
-use holdfast_proto::types::SessionId;
-use tracing::info;
+use holdfast_proto::types::{SessionId, Sid};
+use tracing::{info, warn};
 
 use super::LoggedOn;
 use crate::auth::UnixIds;
@@ -48,7 +48,7 @@ pub(super) async fn log_on(
     let schedule = negotiated.key_schedule(preauth);
     let keys = SessionKeys::derive(logged_on.verified.session_key, schedule, terms.cipher);
     let security = Arc::new(SessionSecurity::new(id, terms, &keys));
-    let unix_ids = node.unix_ids(&logged_on.user.name).await;
+    let unix_sids = unix_sids(context, &logged_on.user.name).await?;
     // Recorded, so that a node that takes over a floating address can notify the clients that were
     // connected through it.
     let life = node.cluster.life();
@@ -75,7 +75,7 @@ pub(super) async fn log_on(
         }
     }
     let mut user = logged_on.user;
-    user.groups.extend(unix_ids.iter().flat_map(UnixIds::sids));
+    user.groups.extend(unix_sids);
     let session = Session::new(id, user, node.clock.boot(), security.clone(), connection);
     let session = Arc::new(session);
     let channel = Channel { session: session.clone(), security };
@@ -89,6 +89,22 @@ pub(super) async fn log_on(
         user = %session.user, dialect = %negotiated.dialect, "logged on");
     audit::note_logon(node, &session.user, &connection.peer, None);
     Ok(terms)
+}
+
+/// The SIDs of the user's Unix ids. The logon is refused if the host cannot tell whether the user has any.
+pub(super) async fn unix_sids(
+    context: &ConnectionContext,
+    user: &str,
+) -> Result<Vec<Sid>, Failure> {
+    let peer = &context.connection.peer;
+    match context.node.unix_ids(user).await {
+        Ok(ids) => Ok(ids.iter().flat_map(UnixIds::sids).collect()),
+        Err(error) => {
+            warn!(%peer, user, %error, "logon refused");
+            audit::note_logon(&context.node, user, peer, Some(error.to_string()));
+            Err(NtStatus::NO_LOGON_SERVERS.into())
+        }
+    }
 }
 
 /// EncryptData of the cluster ([MS-SMB2] 3.3.1.5).

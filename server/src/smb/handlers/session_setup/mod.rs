@@ -20,7 +20,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
-use crate::auth::{Acceptor, AuthError, Step, UnixIds};
+use crate::auth::{Acceptor, AuthError, Step};
 use crate::framing::{Misuse, SecurityTerms};
 use crate::limits;
 use crate::node::connection::Parked;
@@ -150,8 +150,7 @@ async fn reauthenticate(
         end_session(node, session, EndHow::Closed).await;
         return Err(NtStatus::ACCESS_DENIED.into());
     }
-    let unix_ids = node.unix_ids(&user.name).await;
-    user.groups.extend(unix_ids.iter().flat_map(UnixIds::sids));
+    user.groups.extend(log_on::unix_sids(context, &user.name).await?);
     if session.renew(user).is_err() {
         // Durable opens survive this, and the client reclaims them in a new session.
         warn!(%peer, session = %session.id, user = %session.user,
