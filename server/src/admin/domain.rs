@@ -1,23 +1,26 @@
 //! The cluster's membership in a domain, as administrators change and see it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule};
-use holdfast_cluster::state::State;
+use holdfast_cluster::state::{State, limits};
+use holdfast_proto::auth::kerberos_keys::check::KeyVerdict;
 use holdfast_proto::types::Sid;
 use tonic::Status;
 
 use super::pb;
 use super::share_access::Names;
-use crate::auth::keytab::{self, KeytabEntry};
+use crate::auth::keytab::{self, KeytabEntry, OldKeys};
+use crate::doctor::domain::check_keys;
 use crate::node::Node;
 use crate::server_identity::ServerIdentity;
 
 /// Subject of refusals.
 pub(super) const WHO: &str = "membership in a domain";
 
-/// The settings with the keys of another keytab. Keys of the same realm that tickets may still use stay.
+/// The settings with the keys of another keytab. Other keys of the same realm stay for a week, unless the request drops them.
 pub(super) fn with_keytab(
     state: &State,
     request: &pb::PutKeytabRequest,
@@ -26,7 +29,15 @@ pub(super) fn with_keytab(
     let invalid = |error: keytab::KeytabError| Status::invalid_argument(error.to_string());
     let realm = keytab::entries(&request.keytab).map_err(invalid)?[0].realm.clone();
     let before = state.domain().cloned().unwrap_or_default();
-    let merged = keytab::merged(&before.keytab.0, &request.keytab, now).map_err(invalid)?;
+    let old_keys = OldKeys::KeepForAWeek;
+    let stored = keytab::hand_over(&before.keytab.0, &request.keytab, old_keys, now);
+    let stored = stored.map_err(invalid)?;
+    if stored.len() > limits::KEYTAB_BYTES {
+        return Err(Status::invalid_argument(format!(
+            "the new keys and those of the last week take more than {} KiB: hand over fewer keys, or add --drop-old-keys",
+            limits::KEYTAB_BYTES >> 10
+        )));
+    }
     let kept = match before.realm == realm {
         true => before,
         // Another domain has other users and groups, and winbind is not its member yet.
@@ -39,7 +50,7 @@ pub(super) fn with_keytab(
         },
     };
     let maps_names = request.maps_names.unwrap_or(kept.maps_names);
-    Ok(DomainSettings { realm, keytab: Keytab(merged), maps_names, ..kept })
+    Ok(DomainSettings { realm, keytab: Keytab(stored), maps_names, ..kept })
 }
 
 /// The settings with other rules.
@@ -94,9 +105,17 @@ pub(super) fn must_be_member(state: &State) -> Result<&DomainSettings, Status> {
 pub(super) async fn status(node: &Node) -> pb::DomainStatus {
     let state = node.cluster.state();
     let Some(domain) = state.domain() else { return pb::DomainStatus::default() };
-    let entries = keytab::entries(&domain.keytab.0).unwrap_or_default();
+    let now = node.clock.wall();
+    let mut entries = keytab::valid_entries(&domain.keytab.0, now).unwrap_or_default();
+    let keys = keys(&entries, now);
+    entries.retain(KeytabEntry::is_current);
     let names = names(&entries);
+    let account = entries.iter().find(|entry| entry.is_computer_account());
+    let account = account.map(|entry| entry.principal.clone()).unwrap_or_default();
+    let key_trouble =
+        key_trouble(check_keys(&entries, &*node.clock, &*node.random).await, &account);
     let mut troubles = Vec::from_iter(node.kerberos_trouble());
+    troubles.extend(key_trouble.clone());
     troubles.extend(ServerIdentity::of(&state).and_then(|own| name_trouble(&own, &names)));
     if !entries.is_empty() && !entries.iter().any(KeytabEntry::is_aes) {
         troubles.push(
@@ -108,16 +127,13 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
     if domain.ntlm == NtlmRule::AllUsers
         && let Err(why) = node.domain_of_passwords().await
     {
-        troubles.push(format!(
-            "users of the domain cannot log on to this node with NTLM, because winbind does not answer: {why}"
-        ));
+        troubles.push(format!("users of the domain cannot log on to this node with NTLM: {why}"));
     }
-    let account = entries.iter().find(|entry| entry.principal.ends_with('$'));
     pb::DomainStatus {
         realm: domain.realm.clone(),
-        account: account.map(|entry| entry.principal.clone()).unwrap_or_default(),
+        account,
         names: names.into_iter().collect(),
-        keys: keys(&entries, node.clock.wall()),
+        keys,
         maps_names: domain.maps_names,
         ntlm: match domain.ntlm {
             NtlmRule::ClusterUsers => pb::NtlmRule::ClusterUsers,
@@ -127,6 +143,25 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
         .into(),
         administrators: domain.administrators.iter().map(Sid::to_string).collect(),
         troubles,
+    }
+}
+
+/// A warning if a domain controller refuses the keys of the cluster's account.
+fn key_trouble(verdict: KeyVerdict, account: &str) -> Option<String> {
+    match verdict {
+        KeyVerdict::Accepted | KeyVerdict::Inconclusive => None,
+        KeyVerdict::Outdated => Some(format!(
+            "the keys of the account {account} are outdated, so that new tickets are refused: its \
+             password was changed, or another cluster or host of this name has taken it over. Hand \
+             over its keytab, or run `holdfast domain join --take-over-account`"
+        )),
+        KeyVerdict::AccountUnknown => Some(format!(
+            "the domain has no account {account} any more, so that clients get no tickets: run \
+             `holdfast domain join`"
+        )),
+        KeyVerdict::AccountDisabled => {
+            Some(format!("the account {account} is disabled in the domain: enable it there"))
+        }
     }
 }
 
@@ -155,11 +190,13 @@ fn name_trouble(own: &ServerIdentity, names: &BTreeSet<String>) -> Option<String
     })
 }
 
+/// One element for each version of each handover. The last handover comes first.
 fn keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
-    let mut keys = BTreeMap::<u32, pb::DomainKey>::new();
+    let mut keys = BTreeMap::new();
     for entry in entries {
         let age_seconds = now.saturating_sub(entry.created).as_secs();
-        let key = keys.entry(entry.version).or_insert(pb::DomainKey {
+        let order = Reverse((entry.expires.unwrap_or(Duration::MAX), entry.version));
+        let key = keys.entry(order).or_insert(pb::DomainKey {
             version: entry.version,
             age_seconds,
             aes: false,
@@ -167,7 +204,7 @@ fn keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
         key.age_seconds = key.age_seconds.max(age_seconds);
         key.aes |= entry.is_aes();
     }
-    keys.into_values().rev().collect()
+    keys.into_values().collect()
 }
 
 #[cfg(test)]
@@ -177,25 +214,25 @@ mod tests {
     use holdfast_cluster::command::Command;
 
     use super::*;
+    use crate::auth::keytab::tests::{TestKey, key, keytab};
     use crate::ports::Cluster;
     use crate::smb::testing;
 
-    /// A keytab with one AES key for `cifs/files`.
-    fn keytab(realm: &str) -> Vec<u8> {
-        let mut entry = vec![0, 2];
-        for text in [realm, "cifs", "files"] {
-            entry.extend((text.len() as u16).to_be_bytes());
-            entry.extend(text.as_bytes());
-        }
-        entry.extend([0, 0, 0, 1, 0, 0, 0, 0, 3, 0, 18, 0, 1, 7]);
-        [&[5, 2][..], &(entry.len() as u32).to_be_bytes(), &entry].concat()
+    #[tokio::test]
+    async fn too_many_keys_are_refused_with_a_remedy() {
+        let (_node, cluster) = testing::node(BTreeMap::new());
+        let keys: Vec<_> = (1..=1_000).map(|version| key(version, 1)).collect();
+        let request = pb::PutKeytabRequest { keytab: keytab(&keys), ..Default::default() };
+        let refused = with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap_err();
+        assert!(refused.message().contains("64 KiB"), "{refused}");
     }
 
     #[tokio::test]
     async fn rules_of_one_realm_do_not_apply_to_another() {
         let (node, cluster) = testing::node(BTreeMap::new());
-        let put = |realm: &str, maps_names| {
-            let request = pb::PutKeytabRequest { keytab: keytab(realm), maps_names };
+        let put = |realm, maps_names| {
+            let keytab = keytab(&[TestKey { realm, ..key(3, 7) }]);
+            let request = pb::PutKeytabRequest { keytab, maps_names };
             let settings = with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings.clone()) });
             settings

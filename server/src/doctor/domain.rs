@@ -1,16 +1,21 @@
 //! Tests whether users of the cluster's domain can log on: the clock, the keytab, and the names of the cluster. Kerberos
 //! refuses tickets if two clocks differ by more than 5 minutes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_proto::auth::kdc_time::{time_in, time_request};
+use holdfast_proto::auth::kerberos_keys::check::{
+    AccountKey, KeyVerdict, key_check_request, verdict_in,
+};
 use holdfast_proto::types::FileTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::Finding;
-use crate::ports::Clock;
+use crate::auth::keytab::KeytabEntry;
+use crate::ports::{Clock, Random};
 
 /// Port of Kerberos servers.
 const PORT: u16 = 88;
@@ -18,33 +23,76 @@ const PORT: u16 = 88;
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// The longest answer. An error has some hundred bytes.
 const ANSWER_MAX: u32 = 16 << 10;
+/// The most keys that one check tries.
+const CHECKED_KEYS_MAX: usize = 8;
 /// Difference above which Kerberos refuses tickets.
 const SKEW_MAX: Duration = Duration::from_secs(300);
 /// Difference above which the clocks should be set.
 const SKEW_WARN: Duration = Duration::from_secs(60);
 
-/// The difference between this host's clock and that of a domain controller, or why it is unknown. Controllers of a Windows
-/// domain have the name of the domain in DNS.
-pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, String> {
+/// Sends a request to a domain controller, and returns its answer. Controllers of a Windows domain have the name of the
+/// domain in DNS.
+async fn ask_controller(realm: &str, request: &[u8]) -> Result<Vec<u8>, String> {
     let host = realm.to_lowercase();
     let asked = async {
         let mut stream = TcpStream::connect((host.as_str(), PORT)).await?;
-        let request = time_request(realm);
         stream.write_all(&(request.len() as u32).to_be_bytes()).await?;
-        stream.write_all(&request).await?;
+        stream.write_all(request).await?;
         let length = stream.read_u32().await?.min(ANSWER_MAX);
         let mut answer = vec![0; length as usize];
         stream.read_exact(&mut answer).await.map(|_| answer)
     };
-    let answer = match timeout(ANSWER_WAIT, asked).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(error)) => return Err(format!("{host}: {error}")),
-        Err(_) => return Err(format!("{host}: no answer in {} s", ANSWER_WAIT.as_secs())),
-    };
+    match timeout(ANSWER_WAIT, asked).await {
+        Ok(answer) => answer.map_err(|error| format!("{host}: {error}")),
+        Err(_) => Err(format!("{host}: no answer in {} s", ANSWER_WAIT.as_secs())),
+    }
+}
+
+fn wall_time(clock: &dyn Clock) -> FileTime {
     let wall = clock.wall();
-    let own = FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos());
-    let theirs = time_in(&answer).map_err(|error| format!("{host}: {error}"))?;
+    FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos())
+}
+
+/// The difference between this host's clock and that of a domain controller, or why it is unknown.
+pub async fn probe(realm: &str, clock: &dyn Clock) -> Result<Duration, String> {
+    let answer = ask_controller(realm, &time_request(realm)).await?;
+    let own = wall_time(clock);
+    let theirs = time_in(&answer).map_err(|error| format!("{}: {error}", realm.to_lowercase()))?;
     Ok(Duration::from_nanos(own.0.abs_diff(theirs.0).saturating_mul(100)))
+}
+
+/// Asks a domain controller whether one of the keys is still that of the cluster's account. Only keys of a computer account
+/// are tried: failed attempts could lock the account of a user.
+pub async fn check_keys(
+    entries: &[KeytabEntry<'_>],
+    clock: &dyn Clock,
+    random: &dyn Random,
+) -> KeyVerdict {
+    let mut keys: Vec<_> = entries.iter().filter(|entry| entry.is_computer_account()).collect();
+    // The key that is most likely right comes first.
+    keys.sort_by_key(|entry| std::cmp::Reverse((entry.version, entry.encryption)));
+    let mut distinct = BTreeSet::new();
+    keys.retain(|entry| entry.is_aes() && distinct.insert(entry.key));
+    let mut verdict = KeyVerdict::Inconclusive;
+    for entry in keys.into_iter().take(CHECKED_KEYS_MAX) {
+        let KeytabEntry { principal, realm, encryption, key, .. } = entry;
+        let key = AccountKey { account: principal, realm, encryption: *encryption, key };
+        let mut confounder = [0; 16];
+        random.fill(&mut confounder);
+        let Some(request) = key_check_request(key, wall_time(clock), confounder) else { continue };
+        let answer = ask_controller(realm, &request).await;
+        match answer.and_then(|answer| verdict_in(&answer).map_err(|error| error.to_string())) {
+            Ok(KeyVerdict::Outdated) => verdict = KeyVerdict::Outdated,
+            // An account that allows only AES-256 has no verdict for its AES-128 key.
+            Ok(KeyVerdict::Inconclusive) => {}
+            Ok(conclusive) => return conclusive,
+            Err(why) => {
+                tracing::debug!(%why, "cannot ask a domain controller about the cluster's keys");
+                return KeyVerdict::Inconclusive;
+            }
+        }
+    }
+    verdict
 }
 
 /// Judges the difference of the clocks.

@@ -1,4 +1,4 @@
-//! Keeps this node's copy of the keytab equal to the one in the replicated state, and the Kerberos library informed.
+//! Keeps this node's keytab file equal to the unexpired keys in the replicated state, and the Kerberos library informed.
 
 use std::io;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_cluster::command::Keytab;
 use tracing::{error, info, warn};
 
-use crate::auth::SystemKerberos;
+use crate::auth::{SystemKerberos, keytab};
 use crate::host::folder::{NodeFolder, with_path, write_whole};
 use crate::node::Node;
 
@@ -39,27 +39,32 @@ impl DomainKeeper {
         }
     }
 
-    /// Writes or removes the file if the replicated keytab differs from it. Both are rare, and the file is small.
+    /// Writes or removes the file if the valid keys differ from it. Both are rare, and the file is small.
     pub fn follow(&mut self) {
-        let state = self.node.cluster.state();
-        let wanted = state.domain().map(|domain| &domain.keytab);
-        if self.written.as_ref().is_some_and(|written| written.as_ref() == wanted) {
-            return;
-        }
-        match self.write(wanted) {
-            Ok(()) => {
-                self.written = Some(wanted.cloned());
-                self.told = None;
-            }
+        match self.update(self.node.clock.wall()) {
+            Ok(()) => self.told = None,
             Err(error) => {
                 let why = error.to_string();
                 self.kerberos.close(&why);
+                self.written = None;
                 if self.told.as_ref() != Some(&why) {
                     error!(%error, "cannot store the keytab: this node offers no Kerberos");
                     self.told = Some(why);
                 }
             }
         }
+    }
+
+    /// `now` is the time since 1970.
+    fn update(&mut self, now: Duration) -> io::Result<()> {
+        let state = self.node.cluster.state();
+        let wanted = state.domain().map(|domain| keytab::valid_file(&domain.keytab.0, now));
+        let wanted = wanted.transpose().map_err(io::Error::other)?.map(Keytab);
+        if self.written.as_ref() != Some(&wanted) {
+            self.write(wanted.as_ref())?;
+            self.written = Some(wanted);
+        }
+        Ok(())
     }
 
     fn write(&self, keytab: Option<&Keytab>) -> io::Result<()> {
@@ -80,5 +85,35 @@ impl DomainKeeper {
             Err(why) => warn!(%why, "this node offers no Kerberos"),
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use holdfast_cluster::command::{Command, DomainSettings};
+
+    use super::*;
+    use crate::auth::keytab::OldKeys;
+    use crate::auth::keytab::tests::{DAY, key, keytab};
+    use crate::smb::testing;
+
+    #[tokio::test]
+    async fn a_replaced_key_leaves_the_file_without_another_handover() {
+        let (node, cluster) = testing::node(BTreeMap::new());
+        let old = keytab(&[key(1, 1)]);
+        let new = keytab(&[key(2, 2)]);
+        let stored = keytab::hand_over(&old, &new, OldKeys::KeepForAWeek, 50 * DAY).unwrap();
+        let settings = DomainSettings { keytab: Keytab(stored), ..DomainSettings::default() };
+        cluster.apply(Command::SetDomain { settings: Some(settings) });
+        let scratch = tempfile::tempdir().unwrap();
+        let folder = NodeFolder::at(scratch.path().to_owned());
+        let mut keeper = DomainKeeper::new(node, Arc::default(), folder.clone());
+
+        keeper.update(56 * DAY).unwrap();
+        assert_eq!(std::fs::read(folder.keytab()).unwrap(), keytab(&[key(2, 2), key(1, 1)]));
+        keeper.update(57 * DAY).unwrap();
+        assert_eq!(std::fs::read(folder.keytab()).unwrap(), new);
     }
 }
