@@ -129,8 +129,8 @@ def without_quorum(cluster, before):
         else:
             until("node 3 has no quorum", lambda: "QUORUM" in run("status", *asked)[1])
             shown = run("status", *asked)[1]
-            if re.findall(r"(?m)^node (\d) +live", shown) != ["3"] or re.search(r" at \d{10}\.", shown):
-                raise AssertionError(f"dead nodes are shown as live, or times as numbers:\n{shown}")
+            if re.findall(r"(?m)^node (\d) +live", shown) != ["3"] or re.search(r" at \d{10}\.|leader +node [12]", shown):
+                raise AssertionError(f"dead nodes are shown as live or leading, or times as numbers:\n{shown}")
         told = run("user", "list", *asked)
         expect("There is no quorum", told, 0)
         expect(cluster.user, told)

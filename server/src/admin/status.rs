@@ -36,7 +36,7 @@ pub(super) fn status_before_join(
 /// `reports` has what the nodes say about themselves.
 pub(super) fn status_of(
     cluster: &dyn Cluster,
-    leader: Option<NodeId>,
+    mut leader: Option<NodeId>,
     reports: &BTreeMap<NodeId, Serving>,
     view: &dyn NodeView,
     fencings: &FenceLog,
@@ -45,7 +45,9 @@ pub(super) fn status_of(
     let (info, members) = (state.cluster(), cluster.members());
     let mut nodes = nodes_of(&state, &members, reports);
     if !cluster.node_lease().is_connected() {
-        doubt_silent_nodes(&mut nodes, |node| node == life.node || reports.contains_key(&node));
+        let answers = |node: NodeId| node == life.node || reports.contains_key(&node);
+        doubt_silent_nodes(&mut nodes, answers);
+        leader = leader.filter(|leader| answers(*leader));
     }
     pb::StatusReply {
         node: life.node.0,
