@@ -38,6 +38,9 @@ pub struct NewNode {
     pub allocation: u64,
     /// Self-relative security descriptor. `None`: none is stored with the file.
     pub security: Option<Bytes>,
+    /// Mode on the host, which a default ACL of the directory limits. `None`: what that ACL gives, and without one
+    /// access for the owner alone. It has no meaning for clients if `security` is given.
+    pub mode: Option<u32>,
     /// Extended attributes: names and values.
     pub attributes_extended: Vec<(String, Bytes)>,
     /// True if the object must be stable no later than its name, which becomes stable with
@@ -54,6 +57,7 @@ impl NewNode {
             creation: None,
             allocation: 0,
             security: None,
+            mode: None,
             attributes_extended: Vec::new(),
             stable: false,
         }
@@ -87,6 +91,10 @@ pub struct Staged {
     pub key: FileKey,
     /// File or directory.
     pub kind: FileKind,
+    /// [`NewNode::mode`], which takes effect when the directory is known.
+    pub mode: Option<u32>,
+    /// See [`NewNode::stable`].
+    pub stable: bool,
 }
 
 /// An object that carries a mark.

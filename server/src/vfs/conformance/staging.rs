@@ -114,6 +114,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
         allocation: 1 << 20,
         security: Some(Bytes::from_static(b"descriptor")),
         attributes_extended: vec![("AUTHOR".into(), Bytes::from_static(b"me"))],
+        mode: None,
         stable: true,
     };
     let staged = bench.vfs.stage(BY, MARK, &new).await.unwrap();

@@ -14,7 +14,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::errno::on;
-use super::inherited;
+use super::inherited::{NewObject, Origin};
 use super::metadata::now;
 use super::name_cache::Missing;
 use super::names::move_without_replacing;
@@ -81,6 +81,7 @@ impl Volume {
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
                 file => {
                     let file = file.map_err(on("create a file"))?;
+                    inherit(parent, &file, new, Origin::Parent);
                     let key = self.complete(&file, new)?;
                     let named = Target::Open(file.as_fd()).give_name(parent, name);
                     named.map_err(on("name a new file"))?;
@@ -101,8 +102,8 @@ impl Volume {
         let aside = name_aside().map_err(on("name a new file"))?;
         let fd = make(self.staging(), &aside, new.kind)?;
         let is_dir = new.kind == FileKind::Directory;
+        inherit(parent, &fd, new, Origin::Staging(self.staging()));
         let made = self.complete(&fd, new).and_then(|key| {
-            inherited::take_over(parent, fd.as_fd(), new.kind);
             // NFS gives an open file another name when its name is removed.
             drop(fd);
             move_without_replacing(self.staging(), &aside, parent, name, is_dir)
@@ -116,7 +117,7 @@ impl Volume {
     }
 
     /// Creates an object in the directory where it stays. If that fails, its remains are removed.
-    fn make_in_place(
+    pub(super) fn make_in_place(
         &self,
         parent: BorrowedFd<'_>,
         name: &str,
@@ -128,7 +129,10 @@ impl Volume {
             Some(descriptor) => keep_security(&Target::Open(fd.as_fd()), descriptor),
             None => Ok(()),
         };
-        let made = secured.and_then(|()| self.complete(&fd, new));
+        let made = secured.and_then(|()| {
+            inherit(parent, &fd, new, Origin::Parent);
+            self.complete(&fd, new)
+        });
         if made.is_err() {
             take_away(parent, name, new.kind);
         }
@@ -144,6 +148,11 @@ impl Volume {
         self.furnish(fd, &statx, new)?;
         Ok(key)
     }
+}
+
+/// Sets group, mode and ACLs. Called before [`Volume::complete`], whose sync then covers them.
+fn inherit(parent: BorrowedFd<'_>, fd: &OwnedFd, new: &NewNode, origin: Origin<'_>) {
+    NewObject { fd: fd.as_fd(), kind: new.kind, mode: new.mode, origin }.inherit_from(parent);
 }
 
 /// Creates and opens an empty object. Fails if the name exists.

@@ -1,153 +1,237 @@
-//! Properties that the host's file system passes on from a directory to new objects in it.
+//! Group, mode, POSIX ACLs and `chattr` flags of new objects.
 //!
-//! New objects are created in the staging folder and moved to their directory, which passes nothing on. The
-//! server therefore does what the kernel would have done. It copies default POSIX ACLs and attributes of
-//! `chattr`, such as `+C`. By that attribute, btrfs keeps the data of databases and virtual machines in place.
+//! An object is created for its owner alone, and mostly in the staging folder. Moving it to its directory passes nothing
+//! on, so the server does what the kernel would have done there, and removes what the staging folder has passed on.
+//!
+//! Invariant: after every step, and so after every failure, the object is no more open than it is meant to be.
 
-use std::os::fd::{AsFd, BorrowedFd};
+use std::collections::BTreeSet;
+use std::os::fd::BorrowedFd;
 
-use rustix::fs::{IFlags, Mode, OFlags, XattrFlags};
+use parking_lot::Mutex;
+use rustix::fs::{Gid, IFlags, Mode, Statx, XattrFlags};
 use rustix::io::Errno;
 
 use super::open_fd::reopen;
+use super::posix_acl::{self, ACCESS, DEFAULT};
 use super::target::Target;
-use super::volume::beneath;
+use super::volume::{DIRECTORY_MODE, FILE_MODE};
 use crate::vfs::FileKind;
+use crate::vfs::unix_rights::{AclEntry, AclTag, UnixRights};
 
-const DEFAULT_ACL: &str = "system.posix_acl_default";
-const ACL: &str = "system.posix_acl_access";
-
-/// Attributes of `chattr` that btrfs, ext4 and others pass on.
-const PASSED_ON: IFlags = IFlags::NOCOW
+/// Attributes of `chattr` that btrfs, ext4 and others pass on. By `+C`, btrfs keeps the data of databases and virtual
+/// machines in place.
+const INHERITED_FLAGS: IFlags = IFlags::NOCOW
     .union(IFlags::COMPRESSED)
     .union(IFlags::SYNC)
     .union(IFlags::NODUMP)
     .union(IFlags::NOATIME);
 
-/// Tags of ACL entries without an id. Other entries name a user or a group by its id.
-const OWNER: u8 = 0x01;
-const GROUP: u8 = 0x04;
-const MASK: u8 = 0x10;
-const OTHERS: u8 = 0x20;
+const SET_GROUP_ID: u32 = 0o2000;
 
-/// Properties that a directory passes on.
-struct PassedOn {
-    acl: Option<Vec<u8>>,
-    flags: IFlags,
+/// Groups for which the log has said that new objects cannot get them.
+static REFUSED_GROUPS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+
+/// Where an object was created.
+#[derive(Clone, Copy)]
+pub(super) enum Origin<'a> {
+    /// In its own directory, so that the kernel has passed on group and flags.
+    Parent,
+    /// In this staging folder.
+    Staging(BorrowedFd<'a>),
 }
 
-/// Gives `made` the properties that the directory `parent` passes on. `made` is empty and about to
-/// be moved there. If that fails, the file is created all the same.
-pub(super) fn take_over(parent: BorrowedFd<'_>, made: BorrowedFd<'_>, kind: FileKind) {
-    report(passed_on(parent).and_then(|passed_on| match passed_on {
-        Some(passed_on) => passed_on.give(made, kind),
-        None => Ok(()),
-    }));
+/// An empty object that only its owner may use so far.
+pub(super) struct NewObject<'a> {
+    pub fd: BorrowedFd<'a>,
+    pub kind: FileKind,
+    /// See [`NewNode::mode`](crate::vfs::NewNode::mode).
+    pub mode: Option<u32>,
+    pub origin: Origin<'a>,
 }
 
-/// Gives the object named `made` in the staging folder the properties that `parent` passes on.
-pub(super) fn take_over_staged(
-    parent: BorrowedFd<'_>,
-    staging: BorrowedFd<'_>,
-    made: &str,
-    kind: FileKind,
-) {
-    report(passed_on(parent).and_then(|passed_on| match passed_on {
-        Some(passed_on) => {
-            let made = beneath(staging, made, OFlags::RDONLY, Mode::empty())?;
-            passed_on.give(made.as_fd(), kind)
-        }
-        None => Ok(()),
-    }));
+/// The group of a new object.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Group {
+    /// That of the server's account.
+    Own,
+    /// That of a set-group-id directory.
+    Inherited,
+    /// The object should have the group of a set-group-id directory, and cannot get it.
+    Refused,
 }
 
-fn report(taken_over: Result<(), Errno>) {
-    if let Err(errno) = taken_over {
-        tracing::warn!(
-            %errno,
-            "cannot apply the default ACL or the chattr flags of a folder to a new file"
-        );
-    }
-}
-
-fn passed_on(parent: BorrowedFd<'_>) -> Result<Option<PassedOn>, Errno> {
-    let acl = Target::Handle(parent).attribute(DEFAULT_ACL)?;
-    let opened = reopen(parent, FileKind::Directory, false)?;
-    let flags = match rustix::fs::ioctl_getflags(&opened) {
-        // Most network file systems have no such attributes.
-        Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => IFlags::empty(),
-        flags => flags?.intersection(PASSED_ON),
-    };
-    Ok((acl.is_some() || !flags.is_empty()).then_some(PassedOn { acl, flags }))
-}
-
-impl PassedOn {
-    fn give(&self, made: BorrowedFd<'_>, kind: FileKind) -> Result<(), Errno> {
-        if !self.flags.is_empty() {
-            let own = rustix::fs::ioctl_getflags(made)?;
-            rustix::fs::ioctl_setflags(made, own | self.flags)?;
-        }
-        let Some(acl) = &self.acl else { return Ok(()) };
-        let made = Target::Open(made);
-        made.set_attribute(ACL, &limited(acl, made.statx()?.stx_mode), XattrFlags::empty())?;
-        match kind {
-            FileKind::Directory => made.set_attribute(DEFAULT_ACL, acl, XattrFlags::empty()),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// The ACL of an object that is created with this mode. Owner, mask and others get no more than the
-/// mode grants, and so does the group if there is no mask. An ACL is a version of 4 bytes, followed
-/// by entries of 8 bytes: tag, rights and id.
-fn limited(acl: &[u8], mode: u16) -> Vec<u8> {
-    let (mut limited, entries) = (acl.to_vec(), 4..acl.len());
-    let has_mask = entries.clone().step_by(8).any(|at| acl[at] == MASK);
-    for at in entries.step_by(8).filter(|at| at + 8 <= acl.len()) {
-        let allowed = match acl[at] {
-            OWNER => mode >> 6,
-            GROUP if !has_mask => mode >> 3,
-            MASK => mode >> 3,
-            OTHERS => mode,
-            _ => 7,
+impl NewObject<'_> {
+    /// Gives the object its mode and what the directory `parent` passes on. A failure is only logged, because SMB clients
+    /// can use the object all the same. Returns false if the object is certainly unchanged.
+    pub(super) fn inherit_from(&self, parent: BorrowedFd<'_>) -> bool {
+        let report = |what: &str, result: Result<bool, Errno>| {
+            result.unwrap_or_else(|errno| {
+                tracing::warn!(%errno, "cannot set the {what} of a new file or directory");
+                true
+            })
         };
-        limited[at + 2] &= (allowed & 7) as u8;
+        let flags_changed = report("chattr flags", self.inherit_flags(parent));
+        let permissions_changed =
+            report("group, mode or POSIX ACL", self.inherit_permissions(parent));
+        flags_changed || permissions_changed
     }
-    limited
+
+    fn inherit_flags(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
+        if matches!(self.origin, Origin::Parent) {
+            return Ok(false);
+        }
+        let flags = match rustix::fs::ioctl_getflags(reopen(parent, FileKind::Directory, false)?) {
+            // Most network file systems have no such attributes.
+            Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => IFlags::empty(),
+            flags => flags?.intersection(INHERITED_FLAGS),
+        };
+        if !flags.is_empty() {
+            rustix::fs::ioctl_setflags(self.fd, rustix::fs::ioctl_getflags(self.fd)? | flags)?;
+        }
+        Ok(!flags.is_empty())
+    }
+
+    fn inherit_permissions(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
+        let parent = Target::Handle(parent);
+        let mut default_acl = match parent.attribute(DEFAULT)? {
+            Some(attribute) => Some(posix_acl::decode(&attribute).ok_or(Errno::INVAL)?),
+            None => None,
+        };
+        if matches!(self.origin, Origin::Parent) && default_acl.is_none() && self.mode.is_none() {
+            return Ok(false);
+        }
+        let before = Target::Open(self.fd).statx()?;
+        let group = self.inherit_group(&parent.statx()?, &before)?;
+        let mut acl = access_acl(default_acl.as_deref(), self.kind, self.mode);
+        if group == Group::Refused {
+            withhold_group_permissions(&mut acl);
+            default_acl.iter_mut().for_each(|acl| withhold_group_permissions(acl));
+        }
+        let mut mode = mode_of(&acl);
+        let mut changed = group == Group::Inherited;
+        if self.kind == FileKind::Directory {
+            changed |= self.store_acl(DEFAULT, default_acl.as_deref())?;
+            if group == Group::Inherited {
+                mode |= SET_GROUP_ID;
+            }
+        }
+        // The mode comes last: it is also the mask of entries that the staging folder has passed on.
+        let is_extended = acl.iter().any(|entry| entry.tag == AclTag::Mask);
+        changed |= self.store_acl(ACCESS, is_extended.then_some(acl.as_slice()))?;
+        if u32::from(before.stx_mode) & 0o7777 != mode {
+            rustix::fs::fchmod(self.fd, Mode::from_raw_mode(mode))?;
+            changed = true;
+        }
+        Ok(changed)
+    }
+
+    fn inherit_group(&self, parent: &Statx, own: &Statx) -> Result<Group, Errno> {
+        let set_group = |gid| rustix::fs::fchown(self.fd, None, Some(gid));
+        if !passes_on_group(parent) {
+            let server_group = rustix::process::getegid();
+            if let Origin::Staging(staging) = self.origin
+                && own.stx_gid != server_group.as_raw()
+                && passes_on_group(&Target::Open(staging).statx()?)
+            {
+                set_group(server_group)?;
+            }
+            return Ok(Group::Own);
+        }
+        let group = parent.stx_gid;
+        if own.stx_gid == group {
+            return Ok(Group::Inherited);
+        }
+        match set_group(Gid::from_raw(group)) {
+            Ok(()) => Ok(Group::Inherited),
+            // EINVAL: the group has no id in this user namespace, or at the NFS server.
+            Err(errno @ (Errno::PERM | Errno::INVAL)) => {
+                if REFUSED_GROUPS.lock().insert(group) {
+                    tracing::warn!(
+                        group, %errno,
+                        "new files cannot inherit the group of their set-group-id directory: add the \
+                         account of this node to the group, and restart the node"
+                    );
+                }
+                Ok(Group::Refused)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Sets or removes an ACL. Returns false if there was none, and is none.
+    fn store_acl(&self, attribute: &str, acl: Option<&[AclEntry]>) -> Result<bool, Errno> {
+        let target = Target::Open(self.fd);
+        match acl {
+            Some(acl) => {
+                target.set_attribute(attribute, &posix_acl::encode(acl), XattrFlags::empty())?;
+            }
+            None if target.has_attribute(attribute) => target.remove_attribute(attribute)?,
+            None => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+fn passes_on_group(directory: &Statx) -> bool {
+    u32::from(directory.stx_mode) & SET_GROUP_ID != 0
+}
+
+/// The access ACL of a new object, as in acl(5), "Object creation and default ACLs". The owner, which is the server,
+/// always keeps the permissions that it needs.
+fn access_acl(
+    default_acl: Option<&[AclEntry]>,
+    kind: FileKind,
+    mode: Option<u32>,
+) -> Vec<AclEntry> {
+    let (owner_only, unrestricted) = match kind {
+        FileKind::Directory => (DIRECTORY_MODE.bits(), 0o777),
+        _ => (FILE_MODE.bits(), 0o666),
+    };
+    let Some(default_acl) = default_acl else {
+        return UnixRights::entries_of(mode.unwrap_or(owner_only));
+    };
+    let mode = mode.unwrap_or(unrestricted);
+    let group_class = group_class(default_acl);
+    let limited = |&AclEntry { tag, permissions }: &AclEntry| {
+        let permissions = match tag {
+            AclTag::Owner => permissions & (mode >> 6) as u8 | (owner_only >> 6) as u8,
+            AclTag::Other => permissions & mode as u8,
+            _ if tag == group_class => permissions & (mode >> 3) as u8,
+            _ => permissions,
+        };
+        AclEntry { tag, permissions }
+    };
+    default_acl.iter().map(limited).collect()
+}
+
+/// The entry for which the group bits of the mode stand.
+fn group_class(acl: &[AclEntry]) -> AclTag {
+    let has_mask = acl.iter().any(|entry| entry.tag == AclTag::Mask);
+    if has_mask { AclTag::Mask } else { AclTag::OwningGroup }
+}
+
+fn permissions_of(acl: &[AclEntry], tag: AclTag) -> u8 {
+    acl.iter().find(|entry| entry.tag == tag).map_or(0, |entry| entry.permissions)
+}
+
+fn mode_of(acl: &[AclEntry]) -> u32 {
+    let bits = |tag| u32::from(permissions_of(acl, tag));
+    bits(AclTag::Owner) << 6 | bits(group_class(acl)) << 3 | bits(AclTag::Other)
+}
+
+/// Adapts an ACL to an object that has another group than intended. Members of the intended group then count as others,
+/// and members of the actual group should. Both entries therefore keep only what both had.
+fn withhold_group_permissions(acl: &mut [AclEntry]) {
+    let common = permissions_of(acl, AclTag::OwningGroup)
+        & permissions_of(acl, group_class(acl))
+        & permissions_of(acl, AclTag::Other);
+    for entry in acl {
+        if matches!(entry.tag, AclTag::OwningGroup | AclTag::Other) {
+            entry.permissions = common;
+        }
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::super::tests::Scratch;
-    use super::*;
-
-    fn acl(entries: &[(u8, u8)]) -> Vec<u8> {
-        let entry = |&(tag, rights): &(u8, u8)| match tag {
-            0x02 => [tag, 0, rights, 0, 0xe8, 0x03, 0, 0],
-            _ => [tag, 0, rights, 0, 0xff, 0xff, 0xff, 0xff],
-        };
-        [2, 0, 0, 0].into_iter().chain(entries.iter().flat_map(entry)).collect()
-    }
-
-    #[test]
-    fn a_folder_takes_over_the_default_acl_of_its_parent() {
-        let scratch = Scratch::new();
-        let [parent, made] = ["parent", "made"].map(|name| {
-            std::fs::create_dir(scratch.path().join(name)).unwrap();
-            std::fs::File::open(scratch.path().join(name)).unwrap()
-        });
-        let mode = std::os::unix::fs::PermissionsExt::from_mode(0o750);
-        made.set_permissions(mode).unwrap();
-        let passed_on = acl(&[(0x01, 7), (0x02, 7), (0x04, 5), (0x10, 7), (0x20, 5)]);
-        let parent_target = Target::Open(parent.as_fd());
-        match parent_target.set_attribute(DEFAULT_ACL, &passed_on, XattrFlags::empty()) {
-            Err(Errno::OPNOTSUPP) => return eprintln!("no POSIX ACLs here: not tried"),
-            set => set.unwrap(),
-        }
-        take_over(parent.as_fd(), made.as_fd(), FileKind::Directory);
-        let made = Target::Open(made.as_fd());
-        assert_eq!(made.attribute(DEFAULT_ACL).unwrap().unwrap(), passed_on);
-        let own = acl(&[(0x01, 7), (0x02, 7), (0x04, 5), (0x10, 5), (0x20, 0)]);
-        assert_eq!(made.attribute(ACL).unwrap().unwrap(), own);
-    }
-}
+mod tests;

@@ -8,8 +8,8 @@ use super::target::Target;
 use crate::vfs::unix_rights::{Account, AclEntry, AclTag, UnixRights};
 use crate::vfs::{VfsError, VfsResult};
 
-const ACCESS: &str = "system.posix_acl_access";
-const DEFAULT: &str = "system.posix_acl_default";
+pub(super) const ACCESS: &str = "system.posix_acl_access";
+pub(super) const DEFAULT: &str = "system.posix_acl_default";
 
 /// Version before the entries of an ACL in an extended attribute (`posix_acl_xattr.h`).
 const ACL_VERSION: u32 = 2;
@@ -34,7 +34,7 @@ pub(super) fn unix_rights(target: &Target<'_>, statx: &Statx) -> VfsResult<UnixR
 }
 
 /// Decodes the entries of an ACL. `None` if their format is unknown.
-fn decode(attribute: &[u8]) -> Option<Vec<AclEntry>> {
+pub(super) fn decode(attribute: &[u8]) -> Option<Vec<AclEntry>> {
     let (version, entries) = attribute.split_first_chunk()?;
     if u32::from_le_bytes(*version) != ACL_VERSION || entries.len() % ENTRY_LEN != 0 {
         return None;
@@ -53,6 +53,26 @@ fn decode(attribute: &[u8]) -> Option<Vec<AclEntry>> {
         Some(AclEntry { tag, permissions: bytes[2] & 7 })
     };
     entries.chunks_exact(ENTRY_LEN).map(entry).collect()
+}
+
+/// The inverse of [`decode`].
+pub(super) fn encode(entries: &[AclEntry]) -> Vec<u8> {
+    const NO_ID: u32 = u32::MAX;
+    let mut attribute = ACL_VERSION.to_le_bytes().to_vec();
+    for entry in entries {
+        let (tag, id) = match entry.tag {
+            AclTag::Owner => (0x01u16, NO_ID),
+            AclTag::User(id) => (0x02, id),
+            AclTag::OwningGroup => (0x04, NO_ID),
+            AclTag::Group(id) => (0x08, id),
+            AclTag::Mask => (0x10, NO_ID),
+            AclTag::Other => (0x20, NO_ID),
+        };
+        attribute.extend(tag.to_le_bytes());
+        attribute.extend(u16::from(entry.permissions).to_le_bytes());
+        attribute.extend(id.to_le_bytes());
+    }
+    attribute
 }
 
 /// The hash that Samba stores with a security descriptor. It covers the NDR form of the Unix rights
@@ -146,6 +166,7 @@ mod tests {
             AclEntry { tag: AclTag::Group(100), permissions: 5 },
         ];
         assert_eq!(decode(&list).unwrap(), expected);
+        assert_eq!(encode(&expected), list);
         assert_eq!(decode(&list[..list.len() - 1]), None);
         assert_eq!(decode(&[3, 0, 0, 0]), None);
         assert_eq!(decode(&[]), None);

@@ -3,17 +3,19 @@
 //! A staged object has the name of its intent. An intent therefore has at most one, and the node that finishes the
 //! intent finds it. A mark is bound to the object that carries it, so that a copy of the file has no valid one.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 
-use rustix::fs::{AtFlags, XattrFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::create::{make, take_away};
 use super::errno::on;
-use super::inherited;
+use super::inherited::{NewObject, Origin};
+use super::journal::device_of;
 use super::names::move_without_replacing;
+use super::sync_group::sync_failed;
 use super::target::Target;
-use super::volume::{Volume, kind_of};
+use super::volume::{Volume, beneath, kind_of};
 use super::walk::each_name;
 use crate::vfs::{
     DirRef, FileKind, FileRef, IntentMark, Marked, NewNode, Staged, VfsError, VfsResult, is_stream,
@@ -44,7 +46,7 @@ impl Volume {
                 .set_attribute(MARK_ATTRIBUTE, &encode_mark(mark, key), XattrFlags::empty())
                 .map_err(on("mark a new file"))?;
             self.furnish(&fd, &statx, new)?;
-            Ok(Staged { mark, key, kind: new.kind })
+            Ok(Staged { mark, key, kind: new.kind, mode: new.mode, stable: new.stable })
         };
         let staged = complete();
         if staged.is_err() {
@@ -70,11 +72,26 @@ impl Volume {
             }
             None => return Err(VfsError::NotFound),
         }
-        inherited::take_over_staged(parent.as_fd(), self.staging(), &old, staged.kind);
+        self.inherit_staged(staged, parent.as_fd())?;
         let is_dir = staged.kind == FileKind::Directory;
         move_without_replacing(self.staging(), &old, parent.as_fd(), name, is_dir)
             .map_err(on("put a new file in place"))?;
         Ok(staged.key)
+    }
+
+    /// Sets group, mode and ACLs of a staged object that is about to be moved to `parent`.
+    fn inherit_staged(&self, staged: &Staged, parent: BorrowedFd<'_>) -> VfsResult<()> {
+        let fd = beneath(self.staging(), &staged_name(staged.mark), OFlags::RDONLY, Mode::empty())
+            .map_err(on("open a staged file"))?;
+        let origin = Origin::Staging(self.staging());
+        let object = NewObject { fd: fd.as_fd(), kind: staged.kind, mode: staged.mode, origin };
+        if object.inherit_from(parent) && staged.stable {
+            let statx = Target::Open(fd.as_fd()).statx().map_err(on("statx"))?;
+            if self.journaled != Some(device_of(&statx)) {
+                rustix::fs::fsync(&fd).map_err(sync_failed)?;
+            }
+        }
+        Ok(())
     }
 
     /// The mark of the object that a name denotes.

@@ -153,7 +153,7 @@ impl State {
         if new.stable {
             self.trees.sync(id);
         }
-        Ok(Staged { mark, key: self.key(id), kind: new.kind })
+        Ok(Staged { mark, key: self.key(id), kind: new.kind, mode: new.mode, stable: new.stable })
     }
 
     /// Gives a staged object its name.

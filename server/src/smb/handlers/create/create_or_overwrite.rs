@@ -310,6 +310,10 @@ fn new_node(
     Ok(NewNode {
         allocation: if kind == FileKind::File { plan.new_file.allocation } else { 0 },
         security: Some(security(ctx, plan, resolved)?),
+        mode: match kind {
+            FileKind::Directory => ctx.tree.settings.directory_mode,
+            _ => ctx.tree.settings.file_mode,
+        },
         attributes_extended: list.map(extended_attributes::parse).transpose()?.unwrap_or_default(),
         stable: ctx.tree.settings.continuously_available,
         ..NewNode::new(kind, attributes)
