@@ -64,7 +64,7 @@ pub use entry::{
 };
 pub use error::{VfsError, VfsResult};
 pub use file::VfsFile;
-pub use host_change::{HostChange, HostChanged};
+pub use host_change::{HostChange, HostChanged, WatchScope};
 pub use issuer::Issuer;
 pub use lock_wait::{LockHolder, LockHolders, StorageLock};
 pub use name_filter::NameFilter;
@@ -264,8 +264,13 @@ pub trait Vfs: Send + Sync + fmt::Debug {
         false
     }
 
+    /// The scope of a watch on the volume's root. File systems that are mounted below it may differ.
+    fn watch_scope(&self) -> WatchScope {
+        WatchScope::AllHosts
+    }
+
     /// Begins to report changes that programs of this host make to a directory.
-    async fn watch_host(&self, _by: Issuer, _dir: &DirRef) -> VfsResult<()> {
+    async fn watch_host(&self, _by: Issuer, _dir: &DirRef) -> VfsResult<WatchScope> {
         Err(VfsError::NotSupported)
     }
 

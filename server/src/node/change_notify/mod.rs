@@ -37,7 +37,7 @@ use crate::node::request::Pending;
 use crate::node::request::submit::submit_until_decided;
 use crate::node::session::LocalOpen;
 pub use open_files::schedule_report;
-pub use outside::hear;
+pub use outside::{directory_leases, hear};
 pub use watch::Told;
 use watch::Watch;
 

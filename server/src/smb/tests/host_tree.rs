@@ -1,6 +1,8 @@
 //! Files on the host that no SMB client has made: symbolic links, names in other character sets,
 //! pipes and sockets.
 
+mod programs;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;

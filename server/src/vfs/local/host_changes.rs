@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use holdfast_proto::types::FileKey;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
@@ -11,17 +11,24 @@ use rustix::io::Errno;
 
 use super::errno::on;
 use super::target::Target;
-use super::volume::Volume;
+use super::volume::{BTRFS, EXT4, TMPFS, Volume, XFS, is_one_of};
 use crate::vfs::byte_names::text_of;
-use crate::vfs::{DirRef, HostChange, HostChanged, VfsResult};
+use crate::vfs::{DirRef, HostChange, HostChanged, VfsResult, WatchScope};
 
-/// The events that are requested. Reads are left out, and so are changes of attributes, because the
-/// server itself makes many of them.
+const ZFS: u64 = 0x2fc1_2fc1;
+const F2FS: u64 = 0xf2f5_2010;
+const BCACHEFS: u64 = 0xca45_1a4e;
+const OVERLAYFS: u64 = 0x794c_7630;
+/// Types of file systems that only this host's kernel changes. Unknown types may be shared with other hosts.
+const LOCAL_FILE_SYSTEMS: [u64; 8] = [EXT4, XFS, BTRFS, TMPFS, ZFS, F2FS, BCACHEFS, OVERLAYFS];
+
+/// The events that change a listing.
 const WATCHED: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::DELETE)
     .union(WatchFlags::MOVED_FROM)
     .union(WatchFlags::MOVED_TO)
     .union(WatchFlags::MODIFY)
+    .union(WatchFlags::ATTRIB)
     .union(WatchFlags::ONLYDIR);
 
 /// The watched directories of a volume.
@@ -32,11 +39,16 @@ pub(super) struct HostWatches {
     dirs: BTreeMap<i32, FileKey>,
 }
 
+pub(super) fn watch_scope(dir: BorrowedFd<'_>) -> WatchScope {
+    if is_one_of(dir, &LOCAL_FILE_SYSTEMS) { WatchScope::AllHosts } else { WatchScope::ThisHost }
+}
+
 impl Volume {
     /// Begins to watch a directory.
-    pub(super) fn watch_host(&self, dir: &DirRef) -> VfsResult<()> {
+    pub(super) fn watch_host(&self, dir: &DirRef) -> VfsResult<WatchScope> {
         const FAILED: &str = "watch a directory";
         let opened = self.open_dir(dir)?;
+        let scope = watch_scope(opened.as_fd());
         let mut watches = self.host_watches.lock();
         let inotify = match watches.inotify.take() {
             Some(inotify) => inotify,
@@ -48,10 +60,10 @@ impl Volume {
             inotify::add_watch(&inotify, Target::Handle(opened.as_fd()).own_path(), WATCHED);
         watches.inotify = Some(inotify);
         watches.dirs.insert(watch.map_err(on(FAILED))?, dir.key);
-        Ok(())
+        Ok(scope)
     }
 
-    /// Ends the watch of a directory.
+    /// Ends the watch of a directory. The inotify instance stays open, because closing it blocks.
     pub(super) fn unwatch_host(&self, dir: FileKey) {
         let mut watches = self.host_watches.lock();
         let HostWatches { inotify, dirs } = &mut *watches;
@@ -62,9 +74,6 @@ impl Volume {
             }
             *watched != dir
         });
-        if dirs.is_empty() {
-            *inotify = None;
-        }
     }
 
     /// The changes since the last call.
@@ -104,6 +113,8 @@ fn told(events: ReadFlags, name: String) -> Option<HostChanged> {
         Some(HostChanged::Removed { name, directory })
     } else if events.contains(ReadFlags::MODIFY) {
         Some(HostChanged::Written { name })
+    } else if events.contains(ReadFlags::ATTRIB) {
+        Some(HostChanged::Metadata { name })
     } else {
         None
     }
@@ -117,6 +128,12 @@ mod tests {
     use super::super::volume::View;
     use super::*;
     use crate::vfs::VolumePath;
+
+    #[test]
+    fn a_file_system_of_unknown_type_may_be_changed_by_other_hosts() {
+        let unknown = std::fs::File::open("/proc").unwrap();
+        assert_eq!(watch_scope(unknown.as_fd()), WatchScope::ThisHost);
+    }
 
     #[test]
     fn changes_made_on_the_host_are_reported() {

@@ -57,7 +57,7 @@ use super::{
     DirRef, Entry, FileKind, FileRef, FileStat, HostChange, IntentMark, Issuer, LinkTarget,
     LockHolders, Marked, NameChange, Named, NewFile, NewNode, OpenAccess, Removed, RenameMode,
     Renamed, Resolved, SnapshotPattern, Staged, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
-    VolumePath, VolumeStatistics,
+    VolumePath, VolumeStatistics, WatchScope,
 };
 use errno::on;
 use file::LocalFile;
@@ -467,7 +467,11 @@ impl Vfs for LocalVolume {
         true
     }
 
-    async fn watch_host(&self, _by: Issuer, dir: &DirRef) -> VfsResult<()> {
+    fn watch_scope(&self) -> WatchScope {
+        self.0.watch_scope
+    }
+
+    async fn watch_host(&self, _by: Issuer, dir: &DirRef) -> VfsResult<WatchScope> {
         let dir = dir.clone();
         self.run(move |volume| volume.watch_host(&dir)).await
     }

@@ -20,7 +20,7 @@ use super::dos_attributes::{DOS_ATTRIBUTE, DosAttributes};
 use super::errno::on;
 use super::file_system::is_nfs;
 use super::hidden_folders::{folds_names, open_staging};
-use super::host_changes::HostWatches;
+use super::host_changes::{HostWatches, watch_scope};
 use super::identity::{self, Identity, OF_THE_PAST, Subvolume, has_birth_time};
 use super::in_memory;
 use super::journal::{Device, journaled_device};
@@ -37,20 +37,20 @@ use super::target::Target;
 use super::volume_mark::VolumeMark;
 use crate::vfs::byte_names::{bytes_of, text_of};
 use crate::vfs::{
-    DirRef, FileKind, FileRef, FileStat, FileTimes, VfsError, VfsResult, VolumePath,
+    DirRef, FileKind, FileRef, FileStat, FileTimes, VfsError, VfsResult, VolumePath, WatchScope,
     shown_attributes,
 };
 
-/// Mode of new files: no access for other users of the host.
+/// Mode with which files are created: no access for other users of the host. See [`super::inherited`].
 pub(super) const FILE_MODE: Mode = Mode::RUSR.union(Mode::WUSR);
-/// Mode of new directories: no access for other users of the host.
+/// Mode with which directories are created: no access for other users of the host.
 pub(super) const DIRECTORY_MODE: Mode = Mode::RWXU;
 
 /// Types of file systems in `statfs`.
 pub(super) const EXT4: u64 = 0xef53;
 pub(super) const XFS: u64 = 0x5846_5342;
-const BTRFS: u64 = 0x9123_683e;
-const TMPFS: u64 = 0x0102_1994;
+pub(super) const BTRFS: u64 = 0x9123_683e;
+pub(super) const TMPFS: u64 = 0x0102_1994;
 
 /// An attribute of the staging folder that tests what the file system can do.
 const PROBE: &str = "user.holdfast.probe";
@@ -110,6 +110,8 @@ pub(super) struct Volume {
     /// Cached names of large directories.
     pub(super) spellings: NameCache,
     pub(super) host_watches: Mutex<HostWatches>,
+    /// The scope of a watch on the root.
+    pub(super) watch_scope: WatchScope,
     /// Syncs of directories under way.
     pub(super) dir_syncs: Mutex<BTreeMap<FileKey, Weak<SyncGroup>>>,
     /// The error of the first sync of a directory that failed. From then on, the volume makes no
@@ -165,6 +167,7 @@ impl Volume {
             snapshot_depth: 0,
             stats_at_once,
             on_nfs: is_nfs(root.as_fd()),
+            watch_scope: watch_scope(root.as_fd()),
             journaled: journaled_device(root.as_fd()),
             changes_exactly,
             kept_attributes: AttributeCache::new(at_once),

@@ -13,7 +13,7 @@ use holdfast_proto::types::{
 };
 use tracing::warn;
 
-use super::open_existing::Found;
+use super::open_existing::{Found, terms_for};
 use super::open_path::Attempt;
 use super::plan::OpenPlan;
 use super::{app_instance, register_open, replay, rights};
@@ -67,7 +67,10 @@ pub(super) async fn run(
         None => places::child(&resolved.parent, &resolved.name),
     };
     let command = Command::BeginCreate {
-        terms: found.map_or_else(|| plan.terms.clone(), |found| found.terms(ctx, plan)),
+        terms: match found {
+            Some(found) => found.terms(ctx, plan),
+            None => terms_for(ctx, plan, wants_directory(plan)),
+        },
         place: place.clone(),
         target: found.map(|found| found.stat.key),
         directory: found.map_or(wants_directory(plan), |f| f.stat.kind == FileKind::Directory),

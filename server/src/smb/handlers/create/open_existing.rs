@@ -4,10 +4,12 @@ use holdfast_cluster::command::{Command, OpenTerms, Place};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::state::TransientOpen;
 use holdfast_cluster::version::DELEGATION;
+use holdfast_proto::types::LeaseState;
 
 use super::open_path::Attempt;
 use super::plan::OpenPlan;
 use super::{app_instance, register_open, replay};
+use crate::node::change_notify::directory_leases;
 use crate::node::peers::open_owner::BoundOpen;
 use crate::node::request::submit::Settled;
 use crate::node::request::{Failure, RequestContext};
@@ -24,8 +26,20 @@ impl Found {
     pub fn terms(&self, ctx: &RequestContext, plan: &OpenPlan) -> OpenTerms {
         let has_names = self.stat.kind != FileKind::Directory && self.stat.links > 1;
         let linked = has_names && ctx.node.cluster.state().version() >= DELEGATION;
-        OpenTerms { linked, ..plan.terms.clone() }
+        OpenTerms { linked, ..terms_for(ctx, plan, self.stat.kind == FileKind::Directory) }
     }
+}
+
+/// The terms of a CREATE. If the object is a directory that may not be leased, they ask for no caching.
+pub(super) fn terms_for(ctx: &RequestContext, plan: &OpenPlan, is_directory: bool) -> OpenTerms {
+    let mut terms = plan.terms.clone();
+    if let Some(lease) = &mut terms.lease
+        && is_directory
+        && !directory_leases::may_request(&ctx.node, &ctx.tree)
+    {
+        lease.state = LeaseState::NONE;
+    }
+    terms
 }
 
 pub(super) async fn run(

@@ -19,6 +19,7 @@ use super::plan::Answers;
 use super::respond::{self, Told};
 use crate::node::active_work::WorkItem;
 use crate::node::caching::barrier;
+use crate::node::change_notify::directory_leases::{self, LeaseAge};
 use crate::node::duties;
 use crate::node::opens::descriptors;
 use crate::node::opens::descriptors::{Descriptor, Unreached};
@@ -124,6 +125,9 @@ async fn serve(
         descriptors::keep(local.as_ref(), file);
     }
     pass_barrier(ctx, grant).await?;
+    if grant.directory {
+        Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
+    }
     let told = find_file(ctx, grant, &local, answers).await?;
     // All that may have taken longer than a break of the lease, of which the client was notified before.
     note_caching(ctx, grant);
@@ -195,6 +199,23 @@ async fn pass_barrier(ctx: &RequestContext, grant: &mut OpenGrant) -> Result<(),
             warn!(open = %grant.open.open, %why, "granting an open without its lease");
             Box::pin(take_back(ctx, grant)).await?;
         }
+    }
+    Ok(())
+}
+
+/// Lets changes on the host break the lease of a directory. If that is not possible, the lease is withdrawn.
+async fn watch_leased_directory(
+    ctx: &RequestContext,
+    grant: &mut OpenGrant,
+    local: &LocalOpen,
+) -> Result<(), Failure> {
+    let Some(lease) = grant.lease.filter(|lease| lease.state.contains(LeaseState::READ)) else {
+        return Ok(());
+    };
+    let lease = LeaseId { client_guid: ctx.session.client_guid, key: LeaseName::Key(lease.key) };
+    let age = if grant.attached { LeaseAge::Resumed } else { LeaseAge::New };
+    if !directory_leases::watch(&ctx.node, &ctx.tree, local, lease, age).await {
+        take_back(ctx, grant).await?;
     }
     Ok(())
 }
