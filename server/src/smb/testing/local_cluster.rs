@@ -64,6 +64,11 @@ impl Log {
 impl LocalCluster {
     /// Creates a cluster that its node has joined.
     pub(crate) fn new() -> LocalCluster {
+        LocalCluster::at_version(version::NEWEST)
+    }
+
+    /// Like [`LocalCluster::new`], during an update: no newer version than this one has begun.
+    pub(crate) fn at_version(begun: u32) -> LocalCluster {
         let node = NodeId(1);
         let state = Arc::new(State::default());
         let mut log =
@@ -109,7 +114,7 @@ impl LocalCluster {
             reported: Mutex::default(),
             peers: OnceLock::new(),
         };
-        cluster.apply(Command::BeginVersion { version: version::NEWEST });
+        cluster.apply(Command::BeginVersion { version: begun });
         cluster
     }
 

@@ -4,6 +4,7 @@
 mod reauthentication;
 mod replay;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_cluster::command::{Command, DomainSettings, NtlmRule, UserSettings};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::version;
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::auth::spnego::{Mechanism, NegTokenInit};

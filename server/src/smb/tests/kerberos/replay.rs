@@ -30,3 +30,28 @@ async fn a_replayed_reauthentication_neither_renews_nor_ends_the_session() {
     assert_eq!(client.call(open("f")).await.0.status, NtStatus::NETWORK_SESSION_EXPIRED);
     assert_eq!(client.show_ticket(b"alice@HF.TEST 600", SessionId(0)).await, NtStatus::SUCCESS);
 }
+
+#[tokio::test]
+async fn an_authenticator_that_another_node_has_recorded_is_refused() {
+    let (node, cluster) = member(DomainSettings::default());
+    let Authenticator { time, digest } = authenticator("recorded");
+    let recorded = cluster.apply(Command::RecordAuthenticator { time, digest, now: time });
+    assert_eq!(recorded, Outcome::Done);
+    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
+}
+
+#[tokio::test]
+async fn during_an_update_a_node_remembers_authenticators_by_itself() {
+    let cluster = Arc::new(LocalCluster::at_version(version::REPLAY_CACHE - 1));
+    let clock = Arc::new(StillClock);
+    let random = Arc::new(testing::CountedRandom::default());
+    let node = Arc::new(Node::new(cluster.clone(), BTreeMap::new(), clock, random, usize::MAX));
+    node.set_kerberos(Arc::new(MockKerberos::default()));
+    join(&cluster, DomainSettings::default());
+    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::SUCCESS);
+    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
+    let begin = Command::BeginVersion { version: version::REPLAY_CACHE };
+    assert_eq!(cluster.apply(begin), Outcome::Done);
+    assert_eq!(log_on(&node, RECORDED).await.1, NtStatus::LOGON_FAILURE);
+    assert_eq!(log_on(&node, "alice@HF.TEST 600").await.1, NtStatus::SUCCESS);
+}
