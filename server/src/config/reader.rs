@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::problem::Problem;
 use super::suggestion::{elsewhere, nearest};
-use crate::input::LineIndex;
+use crate::input::{self, LineIndex};
 
 /// A parsed file, and its problems so far.
 pub struct Document<'t> {
@@ -27,8 +27,10 @@ impl<'t> Document<'t> {
     pub fn parse(text: &'t str) -> Result<Document<'t>, Problem> {
         let lines = LineIndex::new(text);
         let table = DeTable::parse(text).map_err(|error| {
-            let line = lines.line_of(error.span().map_or(0, |span| span.start));
-            let what = syntax_problem(text, line, error.message());
+            let offset = error.span().map_or(0, |span| span.start);
+            let line = lines.line_of(offset);
+            let message = input::explain_syntax_error(text, offset, error.message());
+            let what = syntax_problem(text, line, &message);
             Problem { line, setting: String::new(), what }
         })?;
         Ok(Document { lines, table, problems: RefCell::default() })

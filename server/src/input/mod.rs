@@ -131,6 +131,17 @@ pub fn trim_line(line: &str) -> &str {
     line.trim_start_matches(decoding::BYTE_ORDER_MARK).trim()
 }
 
+/// Adds the likely cause to a parser's message if the line at `offset` has a no-break space. Text from a web page or a
+/// word processor has them, and they look like blanks.
+pub fn explain_syntax_error(text: &str, offset: usize, message: &str) -> String {
+    let (before, after) = text.split_at(text.floor_char_boundary(offset));
+    let line = [before.rsplit('\n').next(), after.split('\n').next()];
+    match line.into_iter().flatten().any(|part| part.contains('\u{a0}')) {
+        true => format!("{message}; this line has a no-break space (U+00A0): type a plain space"),
+        false => message.to_owned(),
+    }
+}
+
 /// Finds the line of a byte offset in logarithmic time, so that a file with many errors is reported in linear time.
 #[derive(Debug)]
 pub struct LineIndex {

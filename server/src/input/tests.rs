@@ -84,3 +84,12 @@ fn a_line_end_belongs_to_its_line() {
     let index = LineIndex::new("a\n\nb");
     assert_eq!([0, 1, 2, 3, 99].map(|offset| index.line_of(offset)), [1, 1, 2, 3, 3]);
 }
+
+#[test]
+fn a_syntax_error_names_a_no_break_space_in_its_own_line() {
+    let text = "a = 1\nid\u{a0}= 1\nb = 2";
+    assert!(explain_syntax_error(text, 12, "wrong").contains("U+00A0"));
+    for offset in [2, text.len(), 99] {
+        assert_eq!(explain_syntax_error(text, offset, "wrong"), "wrong");
+    }
+}

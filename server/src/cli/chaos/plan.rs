@@ -61,8 +61,10 @@ impl Plan {
 
     fn parse(name: &str, text: &str) -> Result<Plan, String> {
         let source = Source { name, text };
-        let table = DeTable::parse(text)
-            .map_err(|error| source.wrong(&error.span().unwrap_or_default(), error.message()))?;
+        let table = DeTable::parse(text).map_err(|error| {
+            let span = error.span().unwrap_or_default();
+            source.wrong(&span, input::explain_syntax_error(text, span.start, error.message()))
+        })?;
         let mut plan = Plan::default();
         for (key, value) in table.get_ref().iter() {
             match &**key.get_ref() {
