@@ -1,12 +1,17 @@
 //! What the audit logs record, and administrators' own acts in them.
 
+mod act;
+mod actor;
+
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::State;
 use tonic::Status;
 
 use super::pb;
-use crate::host::audit::{AuditEvent, AuditKind};
-use crate::node::Node;
+use crate::host::audit::AuditKind;
+pub use act::{Act, ActOutcome};
+pub use actor::Actor;
+pub(super) use actor::WithActor;
 
 /// The command that chooses the events to record.
 pub(super) fn set(request: pb::SetAuditRequest) -> Result<Command, Status> {
@@ -44,8 +49,8 @@ pub(super) fn list(state: &State) -> pb::AuditList {
     pb::AuditList { settings: std::iter::once(all).chain(shares).collect() }
 }
 
-/// Name and subject of an administrator's command in the audit log.
-pub(super) fn act_of(command: &Command) -> (&'static str, String) {
+/// The fields `event` and `detail` of a command in the audit log. Programs that read the log rely on them.
+fn event_of(command: &Command) -> (&'static str, String) {
     match command {
         Command::PutUser { settings, replace: false } => ("add user", settings.name.clone()),
         Command::PutUser { settings, .. } => ("change user", settings.name.clone()),
@@ -74,19 +79,4 @@ pub(super) fn act_of(command: &Command) -> (&'static str, String) {
         Command::MoveAddress { address, .. } => ("move address", address.to_string()),
         _ => ("change cluster", String::new()),
     }
-}
-
-/// Records an act if the cluster's settings ask for it.
-pub(super) fn note_act(node: &Node, event: &'static str, detail: String) {
-    let kind = AuditKind::Administration;
-    node.note_event(kind, || AuditEvent {
-        kind,
-        event,
-        time: node.clock.wall(),
-        user: String::new(),
-        client: String::new(),
-        share: String::new(),
-        path: String::new(),
-        detail,
-    });
 }

@@ -383,7 +383,16 @@ impl AdminClient {
         &mut self,
         request: pb::ImportSettingsRequest,
     ) -> Result<Vec<pb::ImportStep>, AdminError> {
-        Ok(self.stub.import_settings(request).await?.into_inner().steps)
+        let request = pb::ImportSettingsRequest { list_problems: true, ..request };
+        let reply = self.stub.import_settings(request).await?.into_inner();
+        match &reply.problems[..] {
+            [] => Ok(reply.steps),
+            [problem] => Err(AdminError::Refused(problem.clone())),
+            problems => Err(AdminError::Refused(format!(
+                "nothing was changed:\n  {}",
+                problems.join("\n  ")
+            ))),
+        }
     }
 
     /// Warns on standard error, once, that the node answers without a quorum.

@@ -27,9 +27,10 @@ mod users;
 mod volumes;
 mod why;
 
+pub use audit::{Act, ActOutcome, Actor};
 pub use client::{AdminClient, AdminError};
 pub use doctor::from_wire as finding_from_wire;
-pub use names::{check_share_name, check_user_name};
+pub use names::{check_share_name, check_stored_user_name, check_user_name};
 pub use reading::{BeforeJoin, ago, moment};
 pub use service::{AdminService, Membership, NodeView, VolumesView};
 pub use socket::{AdminSocket, serve};

@@ -1,6 +1,8 @@
 //! Carries out administrators' requests: checks them, submits commands to the cluster, and reports
 //! the outcome.
 
+mod auditing;
+mod import;
 mod share_settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,15 +15,17 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_proto::types::{NodeId, VolumeId};
-use tonic::{Request, Response, Status};
+use parking_lot::Mutex;
+use tonic::{Code, Request, Response, Status};
 
 use self::share_settings::{settings_of, share_of};
+use super::audit::Act;
 use super::monitoring::LogTimes;
-use super::names::{check_group_name, check_share_name, check_user_name};
+use super::names::{check_group_name, check_share_name, check_stored_share_name};
 use super::pb::admin_server::Admin;
 use super::reading::{self, BeforeJoin, Reading};
 use super::refusals::{refused, share_refused, unanswered};
-use super::settings::{self, Plan, SettingsFile};
+use super::settings::SettingsFile;
 use super::status::{status_before_join, status_of, unreached_of};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
@@ -95,6 +99,9 @@ pub struct AdminService {
     waits: bool,
     storage: Arc<dyn VolumesView>,
     before_join: BeforeJoin,
+    /// Where acts are recorded until the node has joined.
+    audit_directory: Option<PathBuf>,
+    last_repeated_act: Mutex<Option<auditing::RepeatedAct>>,
 }
 
 impl AdminService {
@@ -108,7 +115,17 @@ impl AdminService {
         storage: Arc<dyn VolumesView>,
         before_join: BeforeJoin,
     ) -> AdminService {
-        AdminService { node, membership, fencings, volumes, waits, storage, before_join }
+        AdminService {
+            node,
+            membership,
+            fencings,
+            volumes,
+            waits,
+            storage,
+            before_join,
+            audit_directory: None,
+            last_repeated_act: Mutex::default(),
+        }
     }
 
     /// Reads the replicated state, also without a quorum.
@@ -166,23 +183,17 @@ impl AdminService {
         command: Command,
         words: impl FnOnce(Refusal) -> Status + Send,
     ) -> Result<Response<pb::Done>, Status> {
-        let (event, detail) = audit::act_of(&command);
-        match self.cluster()?.submit(command).await {
-            Ok(Outcome::Done) => {
-                self.note_act(event, detail);
-                Ok(Response::new(pb::Done {}))
+        let Membership { cluster, node, .. } = self.membership()?;
+        let act = Act::of_command(node, &command);
+        let submitted = async {
+            match cluster.submit(command).await {
+                Ok(Outcome::Done) => Ok(Response::new(pb::Done {})),
+                Ok(Outcome::Refused(refusal)) => Err(words(refusal)),
+                Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
+                Err(error) => Err(unanswered(error)),
             }
-            Ok(Outcome::Refused(refusal)) => Err(words(refusal)),
-            Ok(other) => Err(Status::internal(format!("unexpected outcome {other:?}"))),
-            Err(error) => Err(unanswered(error)),
-        }
-    }
-
-    /// Writes an administrator's act to the audit log.
-    fn note_act(&self, event: &'static str, detail: String) {
-        if let Some(membership) = self.membership.get() {
-            audit::note_act(&membership.node, event, detail);
-        }
+        };
+        self.audited(act, submitted).await
     }
 
     /// Waits until the replica has applied everything that was acknowledged before.
@@ -194,44 +205,8 @@ impl AdminService {
         if there { Ok(()) } else { Err(refused(Refusal::NotFound, who)) }
     }
 
-    /// Checks what an import adds as if an administrator had typed it. Reports everything that is wrong together.
-    async fn must_suit(&self, plan: &Plan) -> Result<(), Status> {
-        let node = &self.membership()?.node;
-        let state = self.cluster()?.state();
-        let mut wrong = Vec::new();
-        for command in plan.commands() {
-            let (what, checked) = match command {
-                Command::PutUser { settings, .. } => (
-                    format!("user \"{}\"", settings.name),
-                    check_user_name(&settings.name).map_err(Status::invalid_argument),
-                ),
-                Command::ImportGroup { name, .. } => (
-                    format!("group \"{name}\""),
-                    check_group_name(name).map_err(Status::invalid_argument),
-                ),
-                Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
-                    let checked = match self.share_settings(share_of(settings)) {
-                        Ok(settings) => volumes::must_have_folder(node, &settings).await,
-                        Err(status) => Err(status),
-                    };
-                    (format!("share \"{}\"", settings.name), checked)
-                }
-                Command::AddAddress { address } => {
-                    let address = address.to_string();
-                    (format!("address {address}"), addresses::add(&state, &address).map(drop))
-                }
-                _ => continue,
-            };
-            wrong.extend(checked.err().map(|status| format!("{what}: {}", status.message())));
-        }
-        match wrong.is_empty() {
-            true => Ok(()),
-            false => Err(Status::failed_precondition(wrong.join("\n"))),
-        }
-    }
-
     fn share_settings(&self, share: pb::Share) -> Result<ShareSettings, Status> {
-        check_share_name(&share.name).map_err(Status::invalid_argument)?;
+        check_stored_share_name(&share.name).map_err(Status::invalid_argument)?;
         let volume = VolumeId(share.volume);
         if self.volumes.is_empty() {
             return Err(Status::failed_precondition(
@@ -336,7 +311,8 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ImportUsersRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        self.submit(users::import(request.into_inner())?, "one of these users").await
+        let command = users::import(&self.cluster()?.state(), request.into_inner())?;
+        self.submit(command, "one of these users").await
     }
 
     async fn add_group(
@@ -397,6 +373,9 @@ impl Admin for AdminService {
             doctor::must_keep_time(&self.membership()?.node).await?;
         }
         let replace = request.put == i32::from(pb::Put::Change);
+        if !replace {
+            check_share_name(&settings.name).map_err(Status::invalid_argument)?;
+        }
         let mut is_moved = true;
         if replace {
             self.catch_up().await?;
@@ -621,7 +600,9 @@ impl Admin for AdminService {
         request: Request<pb::CloseSessionRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
-        sessions::close(self.cluster()?, request.get_ref().id).await?;
+        let id = request.get_ref().id;
+        let act = Act::on_session("close session", &self.cluster()?.state(), id);
+        self.audited(act, sessions::close(self.cluster()?, id)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -631,7 +612,9 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         self.catch_up().await?;
         let pb::MoveSessionRequest { id, to } = *request.get_ref();
-        sessions::move_to(self.cluster()?, id, NodeId(to)).await?;
+        let act = Act::on_session("move session", &self.cluster()?.state(), id);
+        let act = act.change(format!("to node {to}"));
+        self.audited(act, sessions::move_to(self.cluster()?, id, NodeId(to))).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -641,8 +624,8 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Done>, Status> {
         let node = &self.membership()?.node;
         let id = request.get_ref().id;
-        files::close(node, id).await?;
-        self.note_act("close file", id.to_string());
+        let act = Act::of_closing(&node.cluster.state(), id);
+        self.audited(act, files::close(node, id)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -651,11 +634,18 @@ impl Admin for AdminService {
         request: Request<pb::FenceNodeRequest>,
     ) -> Result<Response<pb::FenceNodeReply>, Status> {
         self.catch_up().await?;
-        if request.get_ref().confirmed {
-            nodes::confirm_fenced(self.cluster()?, NodeId(request.get_ref().node)).await?;
+        let pb::FenceNodeRequest { node, force, confirmed, .. } = *request.get_ref();
+        let act = Act::on_node("fence node", node, &[("force", force), ("confirm-off", confirmed)]);
+        if confirmed {
+            let confirmation = nodes::confirm_fenced(self.cluster()?, NodeId(node)).await;
+            if confirmation.as_ref().is_err_and(|status| status.code() == Code::Unavailable) {
+                // The cluster may still accept the administrator's word.
+                self.audit_first_step(act.clone()).await;
+            }
+            confirmation?;
         }
         let fenced = nodes::fence(self.cluster()?, &self.fencings, request.get_ref())?;
-        self.note_act("fence node", request.get_ref().node.to_string());
+        self.audit_first_step(act).await;
         Ok(Response::new(fenced))
     }
 
@@ -665,7 +655,8 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::DrainNodeReply>, Status> {
         self.catch_up().await?;
         let drained = nodes::drain(self.cluster()?, request.get_ref()).await?;
-        self.note_act("drain node", request.get_ref().node.to_string());
+        let pb::DrainNodeRequest { node, force } = *request.get_ref();
+        self.audit_first_step(Act::on_node("drain node", node, &[("force", force)])).await;
         Ok(Response::new(drained))
     }
 
@@ -674,8 +665,8 @@ impl Admin for AdminService {
         request: Request<pb::ResumeNodeRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let node = NodeId(request.get_ref().node);
-        nodes::resume(self.cluster()?, node).await?;
-        self.note_act("resume node", node.0.to_string());
+        let act = Act::on_node("resume node", node.0, &[]);
+        self.audited(act, nodes::resume(self.cluster()?, node)).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -683,7 +674,10 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersReply>, Status> {
-        members::change(self.cluster()?, request.into_inner()).await.map(Response::new)
+        let act = Act::of_member_change(request.get_ref());
+        let step = members::change(self.cluster()?, request.into_inner()).await?;
+        self.audit_first_step(act).await;
+        Ok(Response::new(step))
     }
 
     async fn adopt_volume(
@@ -691,7 +685,12 @@ impl Admin for AdminService {
         request: Request<pb::AdoptVolumeRequest>,
     ) -> Result<Response<pb::Done>, Status> {
         let volume = VolumeId(request.get_ref().volume);
-        self.storage.adopt(volume).await.map_err(Status::failed_precondition)?;
+        let found = self.storage.troubles().into_iter().find(|(id, _)| *id == volume);
+        let found = found.map(|(_, why)| why).unwrap_or_default();
+        let act = Act::new("adopt volume", volume.0.to_string());
+        let adopted =
+            async { self.storage.adopt(volume).await.map_err(Status::failed_precondition) };
+        self.audited(act.change(format!("new mark; before: {found}")), adopted).await?;
         Ok(Response::new(pb::Done {}))
     }
 
@@ -702,7 +701,8 @@ impl Admin for AdminService {
         let reading = self.read().await?;
         let file = SettingsFile::of(&reading.state, reading.applied)
             .ok_or_else(|| Status::unavailable("the cluster has not begun yet"))?;
-        let text = file.to_text().map_err(Status::internal)?;
+        let act = Act::new("export settings", String::new()).change(file.summary());
+        let text = self.audited(act, async { file.to_text().map_err(Status::internal) }).await?;
         let as_of_micros = reading.as_of_micros();
         Ok(Response::new(pb::ExportSettingsReply { text, as_of_micros }))
     }
@@ -711,15 +711,7 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::ImportSettingsRequest>,
     ) -> Result<Response<pb::ImportSettingsReply>, Status> {
-        let pb::ImportSettingsRequest { text, replace, carry_out } = request.get_ref();
-        let file = SettingsFile::parse(text).map_err(Status::invalid_argument)?;
-        self.catch_up().await?;
-        let plan = Plan::new(&file, &self.cluster()?.state(), *replace)?;
-        self.must_suit(&plan).await?;
-        if *carry_out {
-            settings::carry_out(self.cluster()?, &plan).await?;
-        }
-        Ok(Response::new(plan.reply()))
+        self.import(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_fault_targets(
@@ -734,7 +726,10 @@ impl Admin for AdminService {
         &self,
         request: Request<pb::BeginFaultRequest>,
     ) -> Result<Response<pb::Done>, Status> {
-        self.note_act("begin fault", request.get_ref().node.to_string());
+        // Recorded first, because the fault may end this node.
+        let act = Act::on_node("begin fault", request.get_ref().node, &[]);
+        let fault = request.get_ref().fault().as_str_name().to_lowercase();
+        self.auditor().await.record_begun(act.change(fault));
         faults::begin(self.cluster()?, request.get_ref()).await?;
         Ok(Response::new(pb::Done {}))
     }
@@ -753,6 +748,7 @@ impl Admin for AdminService {
     ) -> Result<Response<pb::Findings>, Status> {
         let volume = VolumeId(request.get_ref().volume);
         let node = &self.membership()?.node;
-        doctor::examine_volume(node, volume).await.map(Response::new)
+        let act = Act::new("examine volume", volume.0.to_string());
+        self.audited(act, doctor::examine_volume(node, volume)).await.map(Response::new)
     }
 }

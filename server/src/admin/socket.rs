@@ -10,6 +10,7 @@ use std::sync::Arc;
 use futures::stream;
 use tokio::net::UnixListener;
 
+use super::audit::WithActor;
 use super::pb::admin_server::AdminServer;
 use super::service::AdminService;
 use crate::host::folder::NodeFolder;
@@ -76,7 +77,7 @@ pub async fn serve(
         .max_decoding_message_size(MESSAGE_MAX)
         .max_encoding_message_size(MESSAGE_MAX);
     tonic::transport::Server::builder()
-        .add_service(service)
+        .add_service(WithActor(service))
         .serve_with_incoming_shutdown(incoming, stop)
         .await?;
     Ok(())

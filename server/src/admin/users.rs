@@ -18,9 +18,9 @@ pub(super) fn settings(
     before: Option<&UserSettings>,
     own: Option<Sid>,
 ) -> Result<UserSettings, Status> {
-    check_user_name(&request.name).map_err(Status::invalid_argument)?;
     let mut settings = before.cloned().unwrap_or_default();
     if before.is_none() {
+        check_user_name(&request.name).map_err(Status::invalid_argument)?;
         settings.name = request.name;
     }
     if before.is_none() || !request.nt_hash.is_empty() {
@@ -68,14 +68,20 @@ pub(super) fn list(state: &State, cluster_id: Guid) -> pb::UserList {
     pb::UserList { users: state.users().map(user).collect(), ..pb::UserList::default() }
 }
 
-/// Every group, by name.
-pub(super) fn list_groups(state: &State, cluster_id: Guid) -> pb::GroupList {
+/// The names of the members of all groups, by the relative identifiers of the groups.
+pub(super) fn members_by_group(state: &State) -> BTreeMap<u32, Vec<String>> {
     let mut members: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for user in state.users() {
         for group in &user.member_of {
             members.entry(*group).or_default().push(user.settings.name.clone());
         }
     }
+    members
+}
+
+/// Every group, by name.
+pub(super) fn list_groups(state: &State, cluster_id: Guid) -> pb::GroupList {
+    let mut members = members_by_group(state);
     let group = |group: &GroupRecord| pb::Group {
         name: group.name.clone(),
         sid: sid_of_group(cluster_id, group).to_string(),
@@ -85,9 +91,11 @@ pub(super) fn list_groups(state: &State, cluster_id: Guid) -> pb::GroupList {
 }
 
 /// The command that creates many users at once.
-pub(super) fn import(request: pb::ImportUsersRequest) -> Result<Command, Status> {
+pub(super) fn import(state: &State, request: pb::ImportUsersRequest) -> Result<Command, Status> {
     let settings = |user: pb::ImportedUser| {
-        check_user_name(&user.name).map_err(Status::invalid_argument)?;
+        if state.user_by_name(&user.name).is_none() {
+            check_user_name(&user.name).map_err(Status::invalid_argument)?;
+        }
         let nt_hash: Result<[u8; 16], _> = user.nt_hash[..].try_into();
         Ok::<_, Status>(UserSettings {
             name: user.name,
@@ -189,5 +197,14 @@ mod tests {
         let own = Some(Sid::new(5, &[21, 4, 5, 6, 1001]));
         let asked = asked(Some(("", &["S-1-5-32-544"])));
         assert_eq!(settings(asked, Some(&before), own.clone()).unwrap().sid, own);
+    }
+
+    #[test]
+    fn a_stored_user_with_an_invisible_character_can_be_changed() {
+        let name = "\u{feff}jane".to_owned();
+        let before = UserSettings { name: name.clone(), ..UserSettings::default() };
+        let request = pb::PutUserRequest { name, nt_hash: vec![8; 16], ..asked(None) };
+        assert_eq!(settings(request.clone(), Some(&before), None).unwrap().nt_hash, [8; 16]);
+        assert!(settings(request, None, None).unwrap_err().message().contains("U+FEFF"));
     }
 }

@@ -12,8 +12,9 @@ use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use super::CommandResult;
 use super::confirmation::confirm;
 use super::node_selector::{ConfigFile, done};
-use crate::admin::{ago, moment};
+use crate::admin::{Act, ActOutcome, Actor, ago, moment};
 use crate::config::NodeConfig;
+use crate::host::audit::{self, AuditKind};
 use crate::host::clock::HostClock;
 use crate::host::folder::{FolderLock, NodeFolder, hand_over};
 use crate::host::random::HostRandom;
@@ -73,6 +74,12 @@ async fn recover(
     }
     let marks = marks(config, &survivor)?;
     confirm(&question(&survivor, &others, written), is_confirmed)?;
+    if AuditKind::Administration.is_enabled(survivor.state()) {
+        let removed: Vec<String> = others.keys().map(|node| format!("node {}", node.0)).collect();
+        let act = Act::new("recover cluster", config.id.0.to_string()).target(removed.join(", "));
+        let record = act.record(&Actor::of_this_process(), ActOutcome::Begun, HostClock.wall());
+        audit::append(&config.folder.join(audit::DIRECTORY), &record);
+    }
     let mut renewed = BTreeMap::new();
     for (volume, mut mark) in marks {
         HostRandom.fill(&mut mark.mark.0);

@@ -61,7 +61,7 @@ pub async fn import(arguments: ImportArguments) -> CommandResult {
     let text =
         input::read_text_file(&file, SizeLimit::SETTINGS).map_err(|error| named(&file, error))?;
     let mut client = node.connect().await?;
-    let mut request = pb::ImportSettingsRequest { text, replace, carry_out: false };
+    let mut request = pb::ImportSettingsRequest { text, replace, ..Default::default() };
     let steps =
         client.import_settings(request.clone()).await.map_err(|error| named(&file, error))?;
     for step in &steps {

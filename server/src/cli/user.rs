@@ -9,7 +9,7 @@ use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::user_import::{self, ImportArguments};
 use super::{CommandResult, block_on, password};
-use crate::admin::{check_user_name, pb};
+use crate::admin::{check_stored_user_name, check_user_name, pb};
 
 /// Commands for users.
 #[derive(Subcommand)]
@@ -234,7 +234,10 @@ async fn put(
     sids: Option<pb::Sids>,
     node: &NodeSelector,
 ) -> CommandResult {
-    check_user_name(name)?;
+    match put {
+        pb::Put::Change => check_stored_user_name(name)?,
+        pb::Put::Add => check_user_name(name)?,
+    }
     let mut client = node.connect().await?;
     let password = password::read_new(name)?;
     Ok(client.put_user(put, name, &password, sids).await?)

@@ -1,8 +1,6 @@
 //! `holdfast user import`: takes over the users of a Samba server.
 
-use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -10,16 +8,15 @@ use holdfast_proto::types::FoldedName;
 
 use super::CommandResult;
 use super::node_selector::{NodeSelector, done};
-use crate::admin::{check_user_name, pb};
+use crate::admin::{check_stored_user_name, check_user_name, pb};
+use crate::input::{self, SizeLimit};
 
 pub const LONG_ABOUT: &str = "Add users of a Samba server with their passwords, from the output of `pdbedit -Lw`.\n\n\
     Either all users of the file are added or none. Accounts of computers and accounts without a password are left out, \
-    and the output names them. Delete the file afterwards: whoever reads it can log on as these users.";
+    and the output names them. Delete the file afterwards: whoever reads it can log on as these users. The file has at most 4 MiB and 8,192 users.";
 
 /// The most users in one file.
 const USERS_MAX: usize = 8_192;
-/// The largest file, in bytes.
-const FILE_MAX: u64 = 4 << 20;
 /// The most lines that an error names.
 const ERRORS_MAX: usize = 10;
 
@@ -53,19 +50,20 @@ struct Accounts {
 
 pub async fn run(arguments: ImportArguments) -> CommandResult {
     let ImportArguments { file, replace, node } = arguments;
-    let mut content = Vec::new();
-    let opened = File::open(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-    opened.take(FILE_MAX + 1).read_to_end(&mut content)?;
-    if content.len() as u64 > FILE_MAX {
-        return Err(format!("{}: the file has more than 4 MiB", file.display()).into());
-    }
+    let content = input::read_text_file(&file, SizeLimit::USER_LIST)
+        .map_err(|error| format!("{}: {error}", file.display()))?;
     let Accounts { accounts, left_out } = parse(&content)?;
     let mut client = node.connect().await?;
+    let known = client.users().await?;
+    let known: BTreeSet<_> = known.iter().map(|user| FoldedName::new(&user.name)).collect();
+    let (existing, new): (Vec<&Account>, Vec<&Account>) =
+        accounts.iter().partition(|account| known.contains(&FoldedName::new(&account.name)));
+    let badly_named = new.iter().filter_map(|account| {
+        check_user_name(&account.name).err().map(|why| format!("line {}: {why}", account.line))
+    });
+    refuse(badly_named.collect(), "correct these names")?;
     if !replace {
-        let known = client.users().await?;
-        let known: Vec<_> = known.iter().map(|user| FoldedName::new(&user.name)).collect();
-        let is_known = |account: &&Account| known.contains(&FoldedName::new(&account.name));
-        let taken = accounts.iter().filter(is_known).map(|account| {
+        let taken = existing.iter().map(|account| {
             format!("line {}: there is a user \"{}\" already", account.line, account.name)
         });
         refuse(taken.collect(), "--replace gives them the passwords of the file")?;
@@ -82,15 +80,11 @@ pub async fn run(arguments: ImportArguments) -> CommandResult {
 }
 
 /// Reads all lines. An error names the lines that are wrong.
-fn parse(content: &[u8]) -> Result<Accounts, String> {
+fn parse(content: &str) -> Result<Accounts, String> {
     let (mut found, mut wrong) = (Accounts::default(), Vec::new());
     let mut lines_of = BTreeMap::new();
-    for (line, text) in (1..).zip(content.split(|byte| *byte == b'\n')) {
-        let Ok(text) = std::str::from_utf8(text) else {
-            wrong.push(format!("line {line}: the text is not UTF-8"));
-            continue;
-        };
-        let text = text.trim_end_matches('\r');
+    for (line, text) in (1..).zip(content.lines()) {
+        let text = input::trim_line(text);
         if text.is_empty() || text.starts_with('#') {
             continue;
         }
@@ -124,7 +118,7 @@ fn account(line: usize, text: &str) -> Result<Result<Account, String>, String> {
     if flags.contains(['W', 'S', 'I']) {
         return Ok(Err(format!("\"{}\" is a computer or a domain", name.escape_debug())));
     }
-    check_user_name(name)?;
+    check_stored_user_name(name)?;
     if hash.starts_with("NO PASSWORD") || hash.len() == 32 && hash.bytes().all(|b| b == b'X') {
         return Ok(Err(format!("\"{name}\" has no password")));
     }
@@ -170,7 +164,7 @@ mod tests {
             line("files$", HASH, "W"),
             line("nobody", NONE, "NU"),
         ];
-        let Accounts { accounts, left_out } = parse(content.concat().as_bytes()).unwrap();
+        let Accounts { accounts, left_out } = parse(&content.concat()).unwrap();
         let told: Vec<_> = accounts.iter().map(|it| (it.line, &*it.name, it.disabled)).collect();
         assert_eq!(told, [(1, "jane", false), (2, "joe", true)]);
         assert_eq!(accounts[0].nt_hash[..3], [0x88, 0x46, 0xF7]);
@@ -186,13 +180,13 @@ mod tests {
             "joe:1000\n".to_owned(),
             line("ann", "+846F7EAEE8FB117AD06BDD830B7586C", "U"),
         ];
-        let error = parse(wrong.concat().as_bytes()).unwrap_err();
+        let error = parse(&wrong.concat()).unwrap_err();
         for number in 2..=5 {
             assert!(error.contains(&format!("line {number}: ")), "{error}");
         }
         assert!(!error.contains('\u{1b}') && !error.contains("line 1: "), "{error}");
         let many = "x\n".repeat(2_000);
-        assert!(parse(many.as_bytes()).unwrap_err().lines().count() < 20);
-        assert!(parse(b"").is_err() && parse(b"\xff:1").is_err());
+        assert!(parse(&many).unwrap_err().lines().count() < 20);
+        assert!(parse("").is_err());
     }
 }

@@ -16,18 +16,19 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::admin::audit;
+use crate::admin::users::members_by_group;
 use crate::auth::{groups_in_settings, keytab, sid_of, sid_of_group};
 
 /// The version of the format. Files with another one are refused.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 1;
 const HEADER: &str = "\
 # Settings of a Holdfast cluster, for `holdfast cluster import`.
 # SECRET: whoever has this file can log on as any of these users.
 # You can change or remove whole parts before the import.
 
 ";
-/// The last part of a file. A file without it was cut short.
-const END: &str = "\n[end]\n";
+/// The name of the last part of a file. A file without it was cut short.
+pub(super) const END: &str = "end";
 
 /// Settings of a cluster, as the file has them.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -150,14 +151,6 @@ pub(super) struct AddressPart {
     pub address: IpAddr,
 }
 
-/// The part of a file that every version has.
-#[derive(Deserialize)]
-struct Head {
-    format: u32,
-    #[serde(default)]
-    program: String,
-}
-
 impl SettingsFile {
     /// The settings in a state, whose last entry is `entry`. None if the state has no cluster.
     pub fn of(state: &State, entry: u64) -> Option<SettingsFile> {
@@ -191,28 +184,17 @@ impl SettingsFile {
     /// The settings cannot be written as TOML.
     pub fn to_text(&self) -> Result<String, String> {
         let parts = toml::to_string(self).map_err(|error| error.to_string())?;
-        Ok(format!("{HEADER}{parts}{END}"))
+        Ok(format!("{HEADER}{parts}\n[{END}]\n"))
     }
 
-    /// Reads the content of a file.
-    ///
-    /// # Errors
-    /// The file is of another version, cut short, or damaged. The reason is text for people.
-    pub fn parse(text: &str) -> Result<SettingsFile, String> {
-        let Some(parts) = text.trim_end().strip_suffix(END.trim()) else {
-            return Err(match text.contains("format") && text.contains("[cluster]") {
-                true => "the file is cut short: its last line is not [end]".to_owned(),
-                false => "this is not a file of `holdfast cluster export`".to_owned(),
-            });
-        };
-        let head: Head = toml::from_str(parts).map_err(|error| error.to_string())?;
-        if head.format != FORMAT {
-            return Err(format!(
-                "the file has format {}, and this program reads format {FORMAT}: import it with Holdfast {}",
-                head.format, head.program
-            ));
-        }
-        toml::from_str(parts).map_err(|error| error.to_string())
+    /// Says which secrets the file reveals.
+    pub fn summary(&self) -> String {
+        let domain = self.domain.as_ref().map(|domain| format!(", the keys for {}", domain.realm));
+        format!(
+            "read the password hashes of {} users{}",
+            self.users.len(),
+            domain.unwrap_or_default()
+        )
     }
 
     pub(super) fn cluster(&self) -> &ClusterPart {
@@ -263,15 +245,19 @@ const NTLM_RULES: [(&str, NtlmRule); 3] = [
     ("nobody", NtlmRule::Nobody),
 ];
 
+/// The name of a rule for NTLM, as in `holdfast domain set --ntlm`.
+pub fn ntlm_rule_name(rule: NtlmRule) -> &'static str {
+    NTLM_RULES.iter().find(|(_, known)| *known == rule).map_or("", |(name, _)| name)
+}
+
 impl DomainPart {
     fn of(settings: &DomainSettings) -> DomainPart {
-        let rule = NTLM_RULES.iter().find(|(_, rule)| *rule == settings.ntlm);
         DomainPart {
             realm: settings.realm.clone(),
             short_name: settings.short_name.clone(),
             keytab: settings.keytab.0.clone(),
             maps_names: settings.maps_names,
-            ntlm: rule.map_or("", |(name, _)| name).to_owned(),
+            ntlm: ntlm_rule_name(settings.ntlm).to_owned(),
             administrators: settings.administrators.iter().map(Sid::to_string).collect(),
         }
     }
@@ -296,21 +282,18 @@ impl DomainPart {
 impl GroupPart {
     /// All groups with their members. Access control lists keep the SID that a group has in the old cluster.
     fn all(state: &State, cluster_id: Guid) -> Vec<GroupPart> {
-        let part = |group: &GroupRecord| {
-            let members =
-                state.users().filter(|user| user.member_of.binary_search(&group.rid).is_ok());
-            GroupPart {
-                name: group.name.clone(),
-                sid: sid_of_group(cluster_id, group),
-                members: members.map(|user| user.settings.name.clone()).collect(),
-            }
+        let mut members = members_by_group(state);
+        let part = |group: &GroupRecord| GroupPart {
+            name: group.name.clone(),
+            sid: sid_of_group(cluster_id, group),
+            members: members.remove(&group.rid).unwrap_or_default(),
         };
         state.groups().map(part).collect()
     }
 }
 
 impl SharePart {
-    fn of(record: &ShareRecord) -> SharePart {
+    pub(super) fn of(record: &ShareRecord) -> SharePart {
         let settings = &record.settings;
         SharePart {
             name: settings.name.clone(),
@@ -519,10 +502,10 @@ mod tests {
         }
         let told = |old: &str, new: &str| {
             assert!(text.contains(old), "{old} in {text}");
-            SettingsFile::parse(&text.replacen(old, new, 1)).unwrap_err()
+            SettingsFile::parse(&text.replacen(old, new, 1)).unwrap_err().to_string()
         };
-        assert!(SettingsFile::parse(&text[..300]).unwrap_err().contains("cut short"));
-        assert!(SettingsFile::parse("hello").unwrap_err().contains("not a file of"));
+        assert!(SettingsFile::parse(&text[..300]).unwrap_err().to_string().contains("cut short"));
+        assert!(SettingsFile::parse("hello").unwrap_err().to_string().contains("not a file of"));
         let other = told("format = 1\nprogram = \"", "format = 2\nnews = 1\nprogram = \"9.");
         assert!(other.contains("format 2") && other.contains("Holdfast 9."), "{other}");
         assert!(told("timed = ", "tamed = ").contains("tamed"));
@@ -530,6 +513,26 @@ mod tests {
         assert!(told("\"never\"", "\"no\"").contains("always"));
         assert!(told("sid = \"S-", "sid = \"T-").contains("line"));
         assert!(told("0f\"", "0\"").contains("32 hexadecimal digits"));
+    }
+
+    #[test]
+    fn only_comments_may_follow_the_end() {
+        let text = example();
+        let clean = SettingsFile::parse(&text).unwrap();
+        for end in ["[end]", "[end] # of the file\n", "[ end ]  \n\n# checked\n  \n"] {
+            assert_eq!(SettingsFile::parse(&text.replace("[end]\n", end)).unwrap(), clean);
+        }
+        let problem = SettingsFile::parse(&format!("{text}\n[[user]]\n")).unwrap_err().to_string();
+        let line = text.lines().count() + 2;
+        assert!(problem.starts_with(&format!("line {line}: only comments")), "{problem}");
+    }
+
+    #[test]
+    fn every_wrong_part_is_reported_with_its_line() {
+        let text = example().replace("[end]", &format!("{}[end]", "[[user]]\n".repeat(70)));
+        let problems = SettingsFile::parse(&text).unwrap_err().to_string();
+        let last = format!("line {}: missing field", text.lines().count() - 1);
+        assert!(problems.lines().count() == 70 && problems.contains(&last), "{problems}");
     }
 
     /// The names of a message's fields, as its definition lists them.

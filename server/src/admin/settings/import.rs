@@ -1,20 +1,22 @@
 //! Import of a settings file. Everything is tried on a copy of the state first, so that a file is carried out as a whole
 //! or not at all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use holdfast_cluster::command::{Command, SubmitId, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::state::{Entry, ShareRecord, State, UserRecord, limits};
-use holdfast_proto::types::{FoldedName, Incarnation};
+use holdfast_proto::types::{FoldedName, Incarnation, Sid};
 use tonic::Status;
 
 use super::file::{GroupPart, SettingsFile, SharePart, UserPart};
+use super::problems::Problems;
 use crate::admin::pb;
 use crate::admin::pb::import_step::Kind;
 use crate::admin::refusals::{refused, unanswered};
+use crate::admin::users::members_by_group;
 use crate::auth::{groups_in_settings, sid_of, sid_of_group};
 
 /// How many changes are submitted at the same time.
@@ -35,38 +37,61 @@ pub struct Plan {
     steps: Vec<Step>,
 }
 
+/// Indexes of users and groups, with which a plan takes linear time.
+struct Accounts<'s> {
+    /// The users of the cluster.
+    by_sid: BTreeMap<Sid, Vec<&'s UserRecord>>,
+    /// The members of the cluster's groups, by the relative identifiers of the groups.
+    members: BTreeMap<u32, Vec<String>>,
+    /// The users of the file.
+    in_file: BTreeSet<FoldedName>,
+}
+
+impl<'s> Accounts<'s> {
+    fn of(file: &SettingsFile, state: &'s State) -> Accounts<'s> {
+        let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
+        let mut by_sid: BTreeMap<Sid, Vec<&UserRecord>> = BTreeMap::new();
+        for user in state.users() {
+            by_sid.entry(sid_of(cluster_id, user)).or_default().push(user);
+        }
+        let in_file = file.users.iter().map(|user| FoldedName::new(&user.name)).collect();
+        Accounts { by_sid, members: members_by_group(state), in_file }
+    }
+}
+
 impl Plan {
-    /// Compares a file with the state. What exists with other settings stays, unless `replace` is set.
-    ///
-    /// # Errors
-    /// Everything that the cluster would refuse.
-    pub fn new(file: &SettingsFile, state: &State, replace: bool) -> Result<Plan, Status> {
+    /// Compares a file with the state. What exists with other settings stays, unless `replace` is set. The plan may be
+    /// carried out only if there are no problems: these are everything that the cluster would refuse.
+    pub fn draft(file: &SettingsFile, state: &State, replace: bool) -> (Plan, Problems) {
         let kind = |known: Option<bool>| match known {
             None => Kind::Adds,
             Some(true) => Kind::Same,
             Some(false) if replace => Kind::Replaces,
             Some(false) => Kind::Differs,
         };
-        let mut steps = vec![cluster_step(file, state, kind)];
-        steps.extend(audit_step(file, state, kind)?);
-        for share in &file.shares {
-            steps.push(share_step(share, state, kind)?);
-        }
-        for user in &file.users {
-            steps.push(user_step(user, state, kind)?);
-        }
-        for group in &file.groups {
-            steps.push(group_step(group, state, kind));
-        }
-        steps.extend(domain_step(file, state, kind)?);
+        let accounts = Accounts::of(file, state);
+        let mut drafts = vec![Ok(cluster_step(file, state, kind))];
+        drafts.extend(audit_step(file, state, kind).transpose());
+        drafts.extend(file.shares.iter().map(|share| share_step(share, state, kind)));
+        drafts.extend(file.users.iter().map(|user| user_step(user, state, &accounts, kind)));
+        drafts.extend(file.groups.iter().map(|group| group_step(group, state, &accounts, kind)));
+        drafts.extend(domain_step(file, state, kind).transpose());
         for address in file.addresses.iter().map(|part| part.address) {
             let is_known = state.addresses().get(address).is_some();
             let commands = vec![Command::AddAddress { address }];
             let what = format!("address {address}");
-            steps.push(Step::new(what, kind(is_known.then_some(true)), commands));
+            drafts.push(Ok(Step::new(what, kind(is_known.then_some(true)), commands)));
         }
-        try_on(state, &steps)?;
-        Ok(Plan { steps })
+        let mut steps = Vec::new();
+        let mut problems = Problems::default();
+        for draft in drafts {
+            match draft {
+                Ok(step) => steps.push(step),
+                Err(status) => problems.push(status.message().to_owned()),
+            }
+        }
+        try_on(state, &steps, &mut problems);
+        (Plan { steps }, problems)
     }
 
     /// The shares and addresses that are new or change.
@@ -77,7 +102,10 @@ impl Plan {
     /// The plan as administrators see it.
     pub fn reply(&self) -> pb::ImportSettingsReply {
         let step = |step: &Step| pb::ImportStep { kind: step.kind.into(), what: step.what.clone() };
-        pb::ImportSettingsReply { steps: self.steps.iter().map(step).collect() }
+        pb::ImportSettingsReply {
+            steps: self.steps.iter().map(step).collect(),
+            problems: Vec::new(),
+        }
     }
 }
 
@@ -157,16 +185,20 @@ fn domain_step(
     Ok(Some(Step::new(what, kind(known), commands)))
 }
 
-fn group_step(group: &GroupPart, state: &State, kind: impl Fn(Option<bool>) -> Kind) -> Step {
+fn group_step(
+    group: &GroupPart,
+    state: &State,
+    accounts: &Accounts<'_>,
+    kind: impl Fn(Option<bool>) -> Kind,
+) -> Result<Step, Status> {
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
     let known = state.group_by_name(&group.name);
-    let wanted: BTreeSet<FoldedName> =
-        group.members.iter().map(|name| FoldedName::new(name)).collect();
-    let is_member = |user: &&UserRecord| {
-        known.is_some_and(|group| user.member_of.binary_search(&group.rid).is_ok())
+    let folded = |names: &[String]| -> BTreeSet<FoldedName> {
+        names.iter().map(|name| FoldedName::new(name)).collect()
     };
-    let members = state.users().filter(is_member).map(|user| FoldedName::new(&user.settings.name));
-    let members: BTreeSet<FoldedName> = members.collect();
+    let wanted = folded(&group.members);
+    let members = known.and_then(|known| accounts.members.get(&known.rid));
+    let members = members.map(|names| folded(names)).unwrap_or_default();
     let is_same =
         known.map(|known| sid_of_group(cluster_id, known) == group.sid && members == wanted);
     let name = group.name.clone();
@@ -181,12 +213,24 @@ fn group_step(group: &GroupPart, state: &State, kind: impl Fn(Option<bool>) -> K
         commands.push(Command::ChangeMembers { group, added, removed: names(removed) });
     }
     let step = Step::new(format!("group \"{name}\""), kind(is_same), commands);
-    Step { needs_users: true, ..step }
+    let is_missing = |name: &&String| {
+        state.user_by_name(name).is_none() && !accounts.in_file.contains(&FoldedName::new(name))
+    };
+    let missing: Vec<&str> = group.members.iter().filter(is_missing).map(String::as_str).collect();
+    if !missing.is_empty() && !step.commands.is_empty() {
+        return Err(Status::failed_precondition(format!(
+            "{}: these members are users neither in the file nor in the cluster: {}",
+            step.what,
+            missing.join(", ")
+        )));
+    }
+    Ok(Step { needs_users: true, ..step })
 }
 
 fn user_step(
     user: &UserPart,
     state: &State,
+    accounts: &Accounts<'_>,
     kind: impl Fn(Option<bool>) -> Kind,
 ) -> Result<Step, Status> {
     let what = format!("user \"{}\"", user.name);
@@ -194,8 +238,8 @@ fn user_step(
     let settings = user.settings().map_err(wrong)?.for_version(state.version());
     let cluster_id = state.cluster().map(|cluster| cluster.cluster_id).unwrap_or_default();
     let known = state.user_by_name(&settings.name);
-    let is_other = |other: &&_| Some(*other) != known && sid_of(cluster_id, other) == user.sid;
-    if let Some(other) = state.users().find(is_other) {
+    let mut holders = accounts.by_sid.get(&user.sid).into_iter().flatten();
+    if let Some(other) = holders.find(|other| Some(**other) != known) {
         return Err(wrong(format!(
             "{} is the SID of user \"{}\" here",
             user.sid, other.settings.name
@@ -212,40 +256,59 @@ fn user_step(
     Ok(Step::new(what, kind(known), vec![Command::PutUser { settings, replace }]))
 }
 
-/// Applies all changes to a copy of the state. Reports all refusals together.
-fn try_on(state: &State, steps: &[Step]) -> Result<(), Status> {
-    let (mut copy, mut index) = (state.clone(), u64::MAX / 2);
-    let node = state.nodes().next().map(|(node, _)| node).unwrap_or_default();
-    let mut refusals = Vec::new();
-    let commands = steps.iter().flat_map(|step| step.commands.iter().map(move |it| (step, it)));
-    for (step, command) in commands {
-        let command = command.clone();
-        index += 1;
-        let submit = SubmitId { node, incarnation: Incarnation(0), sequence: index };
-        let outcome = match command.is_known_in(state.version()) {
-            true => copy.apply(index, &Entry { elapsed_nanos: 0, submit, command }).outcome,
-            false => Outcome::Refused(Refusal::OldVersion),
-        };
-        if let Outcome::Refused(refusal) = outcome {
-            refusals.push(refused(refusal, &step.what).message().to_owned());
-        }
+/// A copy of the state, on which commands are tried.
+pub(super) struct Trial {
+    pub state: State,
+    /// The index of the last entry, far above those of the log.
+    index: u64,
+}
+
+impl Trial {
+    pub fn new(state: &State) -> Trial {
+        Trial { state: state.clone(), index: u64::MAX / 2 }
     }
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(Status::failed_precondition(refusals.join("\n"))),
+
+    pub fn apply(&mut self, command: &Command) -> Result<(), Refusal> {
+        if !command.is_known_in(self.state.version()) {
+            return Err(Refusal::OldVersion);
+        }
+        self.index += 1;
+        let node = self.state.nodes().next().map(|(node, _)| node).unwrap_or_default();
+        let submit = SubmitId { node, incarnation: Incarnation(0), sequence: self.index };
+        let entry = Entry { elapsed_nanos: 0, submit, command: command.clone() };
+        match self.state.apply(self.index, &entry).outcome {
+            Outcome::Refused(refusal) => Err(refusal),
+            _ => Ok(()),
+        }
     }
 }
 
-/// Submits all changes of a plan.
+/// Applies all changes to a copy of the state, and adds the first refusal of each step to the problems.
+fn try_on(state: &State, steps: &[Step], problems: &mut Problems) {
+    let mut trial = Trial::new(state);
+    for step in steps {
+        match step.commands.iter().try_for_each(|command| trial.apply(command)) {
+            Ok(()) => {}
+            // A member is missing because of a problem with that user, which is reported already.
+            Err(Refusal::NotFound) if step.needs_users && !problems.is_empty() => {}
+            Err(refusal) => problems.push(refused(refusal, &step.what).message().to_owned()),
+        }
+    }
+}
+
+/// Passes all commands of a plan to `submit`, each with the name of its subject.
 ///
 /// # Errors
 /// The cluster does not answer, or somebody else has changed it meanwhile. The import can be repeated.
-pub async fn carry_out(cluster: &dyn Cluster, plan: &Plan) -> Result<(), Status> {
+pub async fn carry_out<F>(plan: &Plan, submit: impl Fn(Command, String) -> F) -> Result<(), Status>
+where
+    F: Future<Output = Result<(), Status>>,
+{
     let changes = plan.steps.iter().filter(|step| !step.commands.is_empty());
     let (last, first): (Vec<&Step>, Vec<&Step>) = changes.partition(|step| step.needs_users);
     let mut done = 0;
     for part in first.chunks(AT_A_TIME).chain(last.chunks(AT_A_TIME)) {
-        let submitted = part.iter().map(|step| submit(cluster, step));
+        let submitted = part.iter().map(|step| carry_out_step(step, &submit));
         for outcome in join_all(submitted).await {
             outcome.map_err(|status| {
                 let why = status.message();
@@ -258,13 +321,24 @@ pub async fn carry_out(cluster: &dyn Cluster, plan: &Plan) -> Result<(), Status>
     Ok(())
 }
 
-async fn submit(cluster: &dyn Cluster, step: &Step) -> Result<(), Status> {
+/// Submits one command of a plan. `what` names its subject in a refusal.
+pub async fn submit(cluster: &dyn Cluster, command: Command, what: String) -> Result<(), Status> {
+    match cluster.submit(command).await {
+        Ok(Outcome::Refused(refusal)) => Err(refused(refusal, &what)),
+        Ok(_) => Ok(()),
+        Err(error) => Err(unanswered(error)),
+    }
+}
+
+async fn carry_out_step<F>(
+    step: &Step,
+    submit: &impl Fn(Command, String) -> F,
+) -> Result<(), Status>
+where
+    F: Future<Output = Result<(), Status>>,
+{
     for command in &step.commands {
-        match cluster.submit(command.clone()).await {
-            Ok(Outcome::Refused(refusal)) => return Err(refused(refusal, &step.what)),
-            Ok(_) => {}
-            Err(error) => return Err(unanswered(error)),
-        }
+        submit(command.clone(), step.what.clone()).await?;
     }
     Ok(())
 }
@@ -281,6 +355,17 @@ mod tests {
     /// One key for `f@R`.
     const KEYTAB: &[u8] =
         b"\x05\x02\0\0\0\x16\0\x01\0\x01R\0\x01f\0\0\0\x01\0\0\0\0\x03\0\x12\0\x01\x07";
+
+    impl Plan {
+        fn new(file: &SettingsFile, state: &State, replace: bool) -> Result<Plan, Problems> {
+            let (plan, problems) = Plan::draft(file, state, replace);
+            if problems.is_empty() { Ok(plan) } else { Err(problems) }
+        }
+    }
+
+    async fn carry_out(cluster: &dyn Cluster, plan: &Plan) -> Result<(), Status> {
+        super::carry_out(plan, |command, what| submit(cluster, command, what)).await
+    }
 
     fn cluster() -> LocalCluster {
         let cluster = LocalCluster::new();
@@ -370,11 +455,45 @@ mod tests {
         let new = LocalCluster::new();
         new.apply(Command::PutUser { settings: taken, replace: false });
         let told = Plan::new(&file, &new.state(), true).err().unwrap();
-        assert!(told.message().contains("is the SID of user \"joe\" here"), "{told}");
+        assert!(told.to_string().contains("is the SID of user \"joe\" here"), "{told}");
         file.users.clear();
         file.groups.clear();
         file.shares.push(SettingsFile::of(&cluster().state(), 1).unwrap().shares.remove(0));
         let told = Plan::new(&file, &new.state(), true).err().unwrap();
-        assert!(told.message().contains("share \"plans\" is there already"), "{told}");
+        assert!(told.to_string().contains("share \"plans\" is there already"), "{told}");
+    }
+
+    #[test]
+    fn a_sid_is_free_again_once_its_user_has_another_or_is_removed() {
+        let cluster = LocalCluster::new();
+        let put = |name: &str, rid: u32| {
+            let sid = Some(Sid::new(5, &[21, 1, 2, 3, rid]));
+            let settings = UserSettings { name: name.to_owned(), sid, ..UserSettings::default() };
+            let outcome = cluster.apply(Command::PutUser { settings, replace: true });
+            assert_eq!(cluster.state().check(), Ok(()));
+            outcome
+        };
+        assert_eq!([put("jane", 1), put("JANE", 1)], [Outcome::Done, Outcome::Done]);
+        assert_eq!(put("jim", 1), Outcome::Refused(Refusal::InUse));
+        assert_eq!([put("jane", 2), put("jim", 1)], [Outcome::Done, Outcome::Done]);
+        cluster.apply(Command::RemoveUser { name: "Jane".to_owned() });
+        assert_eq!(put("joe", 2), Outcome::Done);
+    }
+
+    #[test]
+    fn problems_of_all_parts_are_reported_together_with_their_true_cause() {
+        let mut file = SettingsFile::of(&cluster().state(), 1).unwrap();
+        let new = LocalCluster::new();
+        for (name, user) in ["ann", "bob"].into_iter().zip(&file.users) {
+            let sid = Some(user.sid.clone());
+            let settings = UserSettings { name: name.to_owned(), sid, ..UserSettings::default() };
+            new.apply(Command::PutUser { settings, replace: false });
+        }
+        let problems = Plan::new(&file, &new.state(), false).err().unwrap().to_string();
+        assert_eq!(problems.matches("is the SID of user").count(), problems.lines().count());
+        assert_eq!(problems.lines().count(), 2, "{problems}");
+        file.groups[0].members.push("nobody".to_owned());
+        let problems = Plan::new(&file, &new.state(), false).err().unwrap().to_string();
+        assert!(problems.ends_with("nor in the cluster: nobody"), "{problems}");
     }
 }

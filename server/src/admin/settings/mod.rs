@@ -1,7 +1,12 @@
 //! Export and import of everything that administrators set in a cluster: users, shares, addresses and its own settings.
 
+mod changes;
 mod file;
 mod import;
+mod parsing;
+mod problems;
 
-pub(super) use file::SettingsFile;
-pub(super) use import::{Plan, carry_out};
+pub(super) use changes::share_change;
+pub(super) use file::{SettingsFile, ntlm_rule_name};
+pub(super) use import::{Plan, carry_out, submit};
+pub(super) use problems::Problems;

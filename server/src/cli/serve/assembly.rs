@@ -26,6 +26,7 @@ use crate::config::{DELEGATION_WARNING, FenceCommand, NodeConfig};
 use crate::doctor::network::PathLimits;
 use crate::host::addresses::AddressPort;
 use crate::host::addresses::linux::{HostInterface, HostInterfaces};
+use crate::host::audit;
 use crate::host::certificates::{
     CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
 };
@@ -144,7 +145,9 @@ fn admin_service(
 ) -> Arc<AdminService> {
     let volumes = config.volumes.keys().copied().collect();
     let (membership, storage) = (membership.clone(), storage.clone());
-    Arc::new(AdminService::new(config.id, membership, fencings, volumes, waits, storage, before))
+    let service =
+        AdminService::new(config.id, membership, fencings, volumes, waits, storage, before);
+    Arc::new(service.with_audit_directory(config.folder.join(audit::DIRECTORY)))
 }
 
 /// Ends a node that has served no client, because it was asked to end or its storage has failed.
@@ -212,7 +215,7 @@ impl Joined<'_> {
         let (clock, random) = (self.clock.clone(), self.random.clone());
         let node = Node::new(self.member.clone(), volumes, clock, random, self.descriptors);
         let node = Arc::new(node);
-        node.audit.write_to(self.config.folder.join("audit"));
+        node.audit.write_to(self.config.folder.join(audit::DIRECTORY));
         node.set_host_users(Arc::new(NameService::default()));
         if self.config.allow_faults {
             tracing::warn!("administrators may let this node fail (testing.allow_faults)");

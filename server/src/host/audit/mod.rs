@@ -15,6 +15,11 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use holdfast_cluster::state::State;
+
+/// The directory of the log, within the data directory.
+pub const DIRECTORY: &str = "audit";
+
 /// Events that can be chosen together. Each is a bit in the settings of the cluster and its shares.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuditKind {
@@ -57,6 +62,11 @@ impl AuditKind {
     pub fn bit(self) -> u32 {
         1 << self as u32
     }
+
+    /// True if these events are recorded for the whole cluster.
+    pub fn is_enabled(self, state: &State) -> bool {
+        state.cluster().is_some_and(|cluster| cluster.audit & self.bit() != 0)
+    }
 }
 
 /// One event. Empty texts are left out of the log.
@@ -77,13 +87,21 @@ pub struct AuditEvent {
     pub detail: String,
 }
 
+/// One line of the log.
+#[derive(Clone, Debug)]
+pub struct AuditRecord {
+    pub event: AuditEvent,
+    /// Names and values of fields that only this kind of event has.
+    pub fields: Vec<(&'static str, String)>,
+}
+
 /// The events that the log has no room for are only counted.
 #[derive(Debug, Default)]
 pub struct AuditLog {
     /// The folder for the files. Without one, nothing is recorded.
     folder: OnceLock<PathBuf>,
     /// The thread that writes them, once there was an event. None if it could not be started.
-    writer: OnceLock<Option<SyncSender<AuditEvent>>>,
+    writer: OnceLock<Option<SyncSender<AuditRecord>>>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -96,23 +114,40 @@ impl AuditLog {
 
     /// Records an event without waiting.
     pub fn record(&self, event: AuditEvent) {
+        self.record_with_fields(AuditRecord { event, fields: Vec::new() });
+    }
+
+    /// Records an event with further fields without waiting.
+    pub fn record_with_fields(&self, record: AuditRecord) {
         let Some(folder) = self.folder.get() else { return };
         let writer = self.writer.get_or_init(|| self.start(folder));
-        if writer.as_ref().is_none_or(|writer| writer.try_send(event).is_err()) {
+        if writer.as_ref().is_none_or(|writer| writer.try_send(record).is_err()) {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     #[cfg(not(madsim))]
-    fn start(&self, folder: &std::path::Path) -> Option<SyncSender<AuditEvent>> {
+    fn start(&self, folder: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
         let started = writer::start(file::AuditFile::new(folder), Arc::clone(&self.dropped));
         started.inspect_err(|error| tracing::error!(%error, "cannot write the audit log")).ok()
     }
 
     /// The simulation has no files beside its volumes.
     #[cfg(madsim)]
-    fn start(&self, _folder: &std::path::Path) -> Option<SyncSender<AuditEvent>> {
+    fn start(&self, _folder: &std::path::Path) -> Option<SyncSender<AuditRecord>> {
         None
+    }
+}
+
+/// Appends a line to the log in a directory at once. This is for acts before a node has its [`AuditLog`], and while it
+/// does not run. As there, a failure is logged and does not undo the act.
+#[cfg(not(madsim))]
+pub fn append(directory: &std::path::Path, record: &AuditRecord) {
+    use writer::Lines;
+    let mut line = String::new();
+    writer::push_line(&mut line, record);
+    if let Err(error) = file::AuditFile::new(directory).append(&line) {
+        tracing::error!(%error, line, "cannot write the audit log");
     }
 }
 

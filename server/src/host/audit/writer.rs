@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use time::OffsetDateTime;
 
-use super::{AuditEvent, write_json_text};
+use super::{AuditRecord, write_json_text};
 
 /// The most events that wait for the disk. Some megabytes with usual paths.
 const WAITING_MAX: usize = 8_192;
@@ -22,22 +22,25 @@ pub(super) trait Lines: Send + 'static {
 }
 
 /// Starts the thread. It ends with the process.
-pub(super) fn start(to: impl Lines, dropped: Arc<AtomicU64>) -> io::Result<SyncSender<AuditEvent>> {
+pub(super) fn start(
+    to: impl Lines,
+    dropped: Arc<AtomicU64>,
+) -> io::Result<SyncSender<AuditRecord>> {
     let (sender, events) = sync_channel(WAITING_MAX);
     let write = move || write(&events, &dropped, to);
     std::thread::Builder::new().name("audit-log".to_owned()).spawn(write)?;
     Ok(sender)
 }
 
-fn write(events: &Receiver<AuditEvent>, dropped: &AtomicU64, mut to: impl Lines) {
+fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut to: impl Lines) {
     let mut is_failing = false;
     while let Ok(first) = events.recv() {
-        let (mut lines, mut count, mut time) = (String::new(), 0, first.time);
+        let (mut lines, mut count, mut time) = (String::new(), 0, first.event.time);
         let mut next = Some(first);
-        while let Some(event) = next {
-            time = event.time;
+        while let Some(record) = next {
+            time = record.event.time;
             count += 1;
-            push_line(&mut lines, &event);
+            push_line(&mut lines, &record);
             next = if lines.len() < BATCH { events.try_recv().ok() } else { None };
         }
         let missing = dropped.swap(0, Ordering::Relaxed);
@@ -57,7 +60,8 @@ fn write(events: &Receiver<AuditEvent>, dropped: &AtomicU64, mut to: impl Lines)
     }
 }
 
-fn push_line(lines: &mut String, event: &AuditEvent) {
+pub(super) fn push_line(lines: &mut String, record: &AuditRecord) {
+    let event = &record.event;
     let fields = [
         ("kind", event.kind.name()),
         ("event", event.event),
@@ -68,7 +72,8 @@ fn push_line(lines: &mut String, event: &AuditEvent) {
         ("detail", &event.detail),
     ];
     push_time(lines, event.time);
-    for (name, value) in fields {
+    let further = record.fields.iter().map(|(name, value)| (*name, value.as_str()));
+    for (name, value) in fields.into_iter().chain(further) {
         if !value.is_empty() {
             // Writing to a string does not fail.
             let _ = write!(lines, ", \"{name}\": ");
@@ -102,7 +107,7 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::host::audit::AuditKind;
+    use crate::host::audit::{AuditEvent, AuditKind};
 
     /// Accepts a batch only when the test takes it.
     struct SlowDisk(SyncSender<String>);
@@ -113,8 +118,8 @@ mod tests {
         }
     }
 
-    fn event(path: &str) -> AuditEvent {
-        AuditEvent {
+    fn event(path: &str) -> AuditRecord {
+        let event = AuditEvent {
             kind: AuditKind::Opens,
             event: "open",
             time: Duration::from_millis(1_700_000_000_123),
@@ -123,7 +128,8 @@ mod tests {
             share: "plans".to_owned(),
             path: path.to_owned(),
             detail: String::new(),
-        }
+        };
+        AuditRecord { event, fields: Vec::new() }
     }
 
     #[test]

@@ -1,0 +1,247 @@
+//! Describes administrative acts for the audit log: what was done, and to whom. No description contains a secret.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings};
+use holdfast_cluster::state::State;
+use holdfast_proto::types::{AccessMask, SessionId, Sid};
+
+use super::actor::Actor;
+use super::{event_of, names_of};
+use crate::access::{SHARE_CHANGE, SHARE_READ};
+use crate::admin::share_access::Names;
+use crate::admin::{files, pb, settings};
+use crate::host::audit::{AuditEvent, AuditKind, AuditRecord};
+use crate::node::Node;
+
+/// One administrative act. Empty texts are left out of the log.
+#[derive(Clone, Debug, Default)]
+pub struct Act {
+    pub(in crate::admin) event: &'static str,
+    /// The name or number that the command names.
+    pub(in crate::admin) detail: String,
+    share: String,
+    /// The users, groups or nodes that the act affects.
+    target: String,
+    /// The new settings or rights.
+    change: String,
+}
+
+/// What has come of an act.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ActOutcome {
+    Done,
+    /// The act takes several steps, and the first one is taken.
+    Begun,
+    /// The cluster has not answered, or the administrator has not waited. The act may have been carried out.
+    Unknown,
+}
+
+impl Act {
+    pub fn new(event: &'static str, detail: String) -> Act {
+        Act { event, detail, ..Act::default() }
+    }
+
+    pub fn target(self, target: impl Display) -> Act {
+        Act { target: target.to_string(), ..self }
+    }
+
+    pub fn change(self, change: impl Display) -> Act {
+        Act { change: change.to_string(), ..self }
+    }
+
+    /// The line for the audit log. `time` is since 1970.
+    pub fn record(&self, actor: &Actor, outcome: ActOutcome, time: Duration) -> AuditRecord {
+        let event = AuditEvent {
+            kind: AuditKind::Administration,
+            event: self.event,
+            time,
+            user: actor.user.clone(),
+            client: String::new(),
+            share: self.share.clone(),
+            path: String::new(),
+            detail: self.detail.clone(),
+        };
+        let outcome = match outcome {
+            ActOutcome::Done => "done",
+            ActOutcome::Begun => "begun",
+            ActOutcome::Unknown => "unknown",
+        };
+        let fields = vec![
+            ("target", self.target.clone()),
+            ("change", self.change.clone()),
+            ("outcome", outcome.to_owned()),
+            ("uid", list(actor.uid)),
+            ("pid", list(actor.pid)),
+            ("login_user", actor.login_user.clone()),
+        ];
+        AuditRecord { event, fields }
+    }
+
+    /// An act on a node. `flags` are the command's options, and whether each is given.
+    pub(in crate::admin) fn on_node(event: &'static str, node: u64, flags: &[(&str, bool)]) -> Act {
+        let given = flags.iter().filter(|(_, is_given)| *is_given).map(|(flag, _)| flag);
+        Act::new(event, node.to_string()).target(format!("node {node}")).change(list(given))
+    }
+
+    /// An act on a session, whose user is the target.
+    pub(in crate::admin) fn on_session(event: &'static str, state: &State, id: u64) -> Act {
+        let session = state.session(SessionId(id));
+        Act::new(event, id.to_string()).target(list(session.map(|session| &session.user)))
+    }
+
+    /// The closing of an open, whose user is the target.
+    pub(in crate::admin) fn of_closing(state: &State, id: u64) -> Act {
+        let act = Act::new("close file", id.to_string());
+        let Some((_, open)) = state.opens().find(|(_, open)| open.id.0 == id) else { return act };
+        let (share, path) = state.share_path(open);
+        let names = files::names(state);
+        let user = names.get(&open.owner).map_or(open.owner.to_string(), |name| (*name).to_owned());
+        let share = share.unwrap_or_default().to_owned();
+        Act { share, ..act }.target(user).change(format!("close \"{path}\""))
+    }
+
+    pub(in crate::admin) fn of_member_change(request: &pb::ChangeMembersRequest) -> Act {
+        use pb::change_members_request::Change;
+        match &request.change {
+            Some(Change::Add(add)) => {
+                Act::on_node("add node", add.node, &[]).change(format!("address = {}", add.address))
+            }
+            Some(Change::Remove(remove)) => Act::on_node("remove node", remove.node, &[]),
+            Some(Change::Replace(replace)) => Act::on_node("replace node", replace.old, &[])
+                .change(format!("by node {} at {}", replace.new, replace.address)),
+            None => Act::new("change cluster", String::new()),
+        }
+    }
+
+    /// Describes a command before it is submitted, by comparing it with the node's state.
+    pub(in crate::admin) fn of_command(node: &Node, command: &Command) -> Act {
+        let state = node.cluster.state();
+        let (event, detail) = event_of(command);
+        let act = Act::new(event, detail);
+        let on_share = |share: &str| Act { share: share.to_owned(), ..act.clone() };
+        match command {
+            Command::PutUser { settings, .. } => {
+                let before = state.user_by_name(&settings.name).map(|user| &user.settings);
+                act.target(&settings.name).change(user_change(before, settings))
+            }
+            Command::ImportUsers { users, replace } => act
+                .target(list(users.iter().map(|user| &user.name)))
+                .change(format!("replace = {replace}")),
+            Command::RemoveUser { name }
+            | Command::PutGroup { name }
+            | Command::RemoveGroup { name } => act.target(name),
+            Command::ImportGroup { name, sid } => act.target(name).change(format!("sid = {sid}")),
+            Command::ChangeMembers { added, removed, .. } => {
+                act.target(list(added.iter().chain(removed)))
+            }
+            Command::PutShare { settings, .. } | Command::ImportShare { settings, .. } => {
+                let name = &settings.name;
+                on_share(name).change(settings::share_change(&state, name, command))
+            }
+            Command::RemoveShare { name } => on_share(name),
+            Command::ChangeShareAccess { share, entries, removed, opened } => {
+                let names = Names::of(&state, node).ok();
+                let name_of = |sid: &Sid| names.as_ref().and_then(|names| names.name(sid));
+                on_share(share).with_access_change(entries, removed, *opened, name_of)
+            }
+            Command::SetAudit { share, kinds } => on_share(share.as_deref().unwrap_or_default())
+                .change(format!("events = [{}]", list(names_of(*kinds)))),
+            Command::SetEncryption { required, accept_unencrypted } => act.change(format!(
+                "required = {required}; accept_unencrypted = {accept_unencrypted}"
+            )),
+            Command::SetDomain { settings: Some(settings) } => {
+                act.change(domain_change(state.domain(), settings))
+            }
+            Command::SetDomain { settings: None } => {
+                act.change(list(state.domain().map(|domain| format!("leave {}", domain.realm))))
+            }
+            Command::AddAddress { .. } | Command::RemoveAddress { .. } => act,
+            Command::MoveAddress { to, .. } => act.target(format!("node {}", to.0)),
+            Command::SpreadAddresses => act.change("spread addresses"),
+            // The `Debug` form of a command shows no secrets.
+            other => act.change(format!("{other:?}")),
+        }
+    }
+
+    fn with_access_change(
+        self,
+        entries: &[ShareEntry],
+        removed: &[Sid],
+        is_opened: bool,
+        name_of: impl Fn(&Sid) -> Option<String>,
+    ) -> Act {
+        let entered = entries.iter().map(|entry| {
+            let verb = if entry.denied { "deny" } else { "allow" };
+            (format!("{verb} {}", right_of(entry.access)), &entry.sid)
+        });
+        let revoked = removed.iter().map(|sid| ("revoke".to_owned(), sid));
+        let mut targets = Vec::new();
+        let mut changes = Vec::new();
+        if is_opened {
+            changes.push("revoke all entries: every user may use the share".to_owned());
+        }
+        for (change, sid) in entered.chain(revoked) {
+            let name = name_of(sid).unwrap_or_else(|| sid.to_string());
+            changes.push(format!("{change}: {name} ({sid})"));
+            targets.push(name);
+        }
+        self.target(list(targets)).change(changes.join("; "))
+    }
+}
+
+fn right_of(access: AccessMask) -> String {
+    match access {
+        SHARE_READ => "read".to_owned(),
+        SHARE_CHANGE => "change".to_owned(),
+        AccessMask::FILE_ALL => "full".to_owned(),
+        other => format!("{:#x}", other.0),
+    }
+}
+
+fn user_change(before: Option<&UserSettings>, after: &UserSettings) -> String {
+    let default = UserSettings::default();
+    let before = before.unwrap_or(&default);
+    let mut changes = Vec::new();
+    if (before.nt_hash, &before.kerberos_keys) != (after.nt_hash, &after.kerberos_keys) {
+        changes.push("new password".to_owned());
+    }
+    if before.disabled != after.disabled {
+        changes.push(format!("disabled = {}", after.disabled));
+    }
+    if before.sid != after.sid {
+        let sid = after.sid.as_ref().map_or("the cluster's own".to_owned(), Sid::to_string);
+        changes.push(format!("sid = {sid}"));
+    }
+    if before.groups != after.groups {
+        changes.push(format!("groups = [{}]", list(&after.groups)));
+    }
+    changes.join("; ")
+}
+
+fn domain_change(before: Option<&DomainSettings>, after: &DomainSettings) -> String {
+    let default = DomainSettings::default();
+    let before = before.unwrap_or(&default);
+    let mut changes = Vec::new();
+    if before.realm != after.realm {
+        changes.push(format!("join {}", after.realm));
+    }
+    if before.keytab != after.keytab {
+        changes.push("new keytab".to_owned());
+    }
+    if before.maps_names != after.maps_names {
+        changes.push(format!("maps_names = {}", after.maps_names));
+    }
+    if before.ntlm != after.ntlm {
+        changes.push(format!("ntlm = {}", settings::ntlm_rule_name(after.ntlm)));
+    }
+    if before.administrators != after.administrators {
+        changes.push(format!("administrators = [{}]", list(&after.administrators)));
+    }
+    changes.join("; ")
+}
+
+fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,61 @@
+//! Everything that is wrong with a settings file, collected so that one attempt reports all of it.
+
+use std::fmt;
+
+/// The problems of a file, as text for people.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Problems(Vec<String>);
+
+impl Problems {
+    pub fn push(&mut self, problem: String) {
+        self.0.push(problem);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The problems that fit into so many bytes, and then a line that counts the others.
+    pub fn into_lines(self, bytes_max: usize) -> Vec<String> {
+        let total = self.0.len();
+        let mut room = bytes_max;
+        let mut lines = Vec::new();
+        for mut problem in self.0 {
+            if lines.is_empty() {
+                problem.truncate(problem.floor_char_boundary(room));
+            }
+            let Some(left) = room.checked_sub(problem.len()) else { break };
+            room = left;
+            lines.push(problem);
+        }
+        if lines.len() < total {
+            lines.push(format!("and {} more problems", total - lines.len()));
+        }
+        lines
+    }
+}
+
+impl From<String> for Problems {
+    fn from(problem: String) -> Problems {
+        Problems(vec![problem])
+    }
+}
+
+impl fmt::Display for Problems {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join("\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_that_do_not_fit_are_counted() {
+        let problems = || Problems(vec!["ää".to_owned(); 3]);
+        assert_eq!(problems().into_lines(12), ["ää"; 3]);
+        assert_eq!(problems().into_lines(11), ["ää", "ää", "and 1 more problems"]);
+        assert_eq!(problems().into_lines(3), ["ä", "and 2 more problems"]);
+    }
+}
