@@ -1,0 +1,10 @@
+//! Runs administrative commands of the program against a node of their own.
+
+#![allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+
+mod adoption;
+mod audit_log;
+mod input_files;
+mod settings_import;
+mod support;
+mod user_import;
