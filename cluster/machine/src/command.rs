@@ -602,6 +602,8 @@ pub enum Command {
         aside: Option<Place>,
         /// The file keeps its name and gets the new one in addition (FileLinkInformation).
         link: bool,
+        /// Opens of the same client beneath a directory move with it, instead of preventing its rename.
+        moves_own_opens: bool,
     },
     /// Ends a duty: its storage step was carried out, or could not be.
     EndDuty {

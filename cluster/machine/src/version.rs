@@ -40,6 +40,8 @@ pub const RENAME_AWAITS_DELETIONS: u32 = 8;
 pub const HOST_ACCESS: u32 = 9;
 /// The version since which all nodes share one replay cache for Kerberos.
 pub const REPLAY_CACHE: u32 = 9;
+/// The version since which the rename of a directory can move the client's own opens beneath it.
+pub const RENAME_MOVES_OWN_OPENS: u32 = 9;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -58,6 +60,7 @@ impl Command {
                 DELEGATION
             }
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
+            Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { aside: Some(_), .. }
             | Command::BeginRename { link: true, .. } => BY_NAME,
             Command::PutShare { settings, .. } | Command::ImportShare { settings, .. }

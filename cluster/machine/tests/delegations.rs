@@ -237,6 +237,7 @@ fn a_file_that_another_node_has_open_is_not_moved_into_a_delegated_directory() {
             replace_if_exists: false,
             aside: None,
             link: false,
+            moves_own_opens: false,
         };
         assert_eq!(world.by(1, rename) == DELEGATED, others);
     }

@@ -298,6 +298,7 @@ fn renamed(open: OpenRef, to: Place) -> Command {
         replace_if_exists: false,
         aside: None,
         link: false,
+        moves_own_opens: false,
     }
 }
 

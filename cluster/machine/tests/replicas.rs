@@ -250,7 +250,16 @@ impl World {
                 let replace_if_exists = self.dice.chance(80);
                 let aside = replace.filter(|_| self.has_names()).map(|_| dice::aside(volume));
                 let link = self.has_names() && self.index.is_multiple_of(3);
-                Command::BeginRename { open, to, replace, replace_if_exists, aside, link }
+                let moves_own_opens = self.has_names();
+                Command::BeginRename {
+                    open,
+                    to,
+                    replace,
+                    replace_if_exists,
+                    aside,
+                    link,
+                    moves_own_opens,
+                }
             }
             _ => self.about_kept(open),
         };

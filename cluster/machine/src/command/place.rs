@@ -47,6 +47,19 @@ impl Place {
         }
     }
 
+    /// This place after the directory `dir` has moved to `to`. None if it is not beneath `dir`.
+    pub(crate) fn after_move_of(&self, dir: FileKey, to: &Place) -> Option<Place> {
+        let above = self.ancestors.iter().copied().chain([self.parent]);
+        let from_dir: Vec<FileKey> = above.skip_while(|above| *above != dir).collect();
+        let (parent, between) = from_dir.split_last()?;
+        // Each of these directories contributes the name of one entry to the path.
+        let mut names: Vec<&str> = self.path.rsplit('/').take(from_dir.len()).collect();
+        names.push(&to.path);
+        names.reverse();
+        let ancestors = [&to.ancestors[..], &[to.parent], between].concat();
+        Some(Place { parent: *parent, ancestors, path: names.join("/") })
+    }
+
     /// Approximate memory that an open needs for its place, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.path.len() + limits::ANCESTOR_BYTES * self.ancestors.len()

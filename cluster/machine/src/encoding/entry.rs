@@ -84,7 +84,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     SetDeletePending(pb::SetDeletePending) { open: msg, pending: bare },
     BeginRename(pb::BeginRename) {
         open: msg, to: msg, replace: opt, replace_if_exists: bare, aside: opt,
-        link: bare
+        link: bare, moves_own_opens: bare
     },
     EndDuty(pb::EndDuty) { duty: bare, done: bare },
     Delegate(pb::Delegate) { dir: msg, place: msg },

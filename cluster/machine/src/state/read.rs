@@ -365,6 +365,21 @@ impl State {
         above.map(WaitOn::File)
     }
 
+    /// The directory above `place` that a node is renaming on the storage. Until that ends, the path of `place` may be
+    /// out of date. Always none before version 9, in which nothing beneath such a directory was open.
+    pub fn moving_directory_above(&self, place: &Place) -> Option<FileKey> {
+        if self.version() < version::RENAME_MOVES_OWN_OPENS {
+            return None;
+        }
+        let is_moving = |dir: &FileKey| {
+            let record = self.file(*dir).and_then(|file| self.duty(file.duty()?));
+            record.is_some_and(|record| {
+                matches!(record.duty.kind, DutyKind::Rename { directory: true, .. })
+            })
+        };
+        place.ancestors.iter().copied().chain([place.parent]).find(is_moving)
+    }
+
     /// True while a node removes the name at `place` from the storage, or has to finish another step before that.
     pub fn is_being_deleted(&self, file: FileKey, place: &Place) -> bool {
         let Some(state) = self.file(file) else { return false };
@@ -377,7 +392,10 @@ impl State {
         }
         let is_doomed = state.doomed.iter().any(|(_, doomed)| NameKey::of(doomed) == name);
         is_doomed
-            && (duty.is_some() || state.overwriting.is_some() || self.reservation(&name).is_some())
+            && (duty.is_some()
+                || state.overwriting.is_some()
+                || self.reservation(&name).is_some()
+                || self.moving_directory_above(place).is_some())
     }
 
     /// The path of an open that clients and administrators are shown. A file that lost its name to another file by a

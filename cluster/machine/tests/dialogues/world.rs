@@ -405,6 +405,7 @@ impl World {
                 replace_if_exists: words.has("replace"),
                 aside: words.has("aside").then(words::aside),
                 link: words.has("link"),
+                moves_own_opens: words.has("with-opens"),
             },
             _ => kept::command(open, words),
         };

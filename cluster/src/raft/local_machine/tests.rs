@@ -277,6 +277,7 @@ fn rename_of_inner(machine: &mut LocalMachine) -> Command {
         replace_if_exists: false,
         aside: None,
         link: false,
+        moves_own_opens: false,
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use holdfast_cluster::command::{Durability, OpenRef, Place};
 use holdfast_cluster::signal::Signal;
+use holdfast_cluster::state::State;
 use holdfast_proto::types::{
     AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, SessionId, ShareId,
 };
@@ -82,6 +83,20 @@ impl LocalOpen {
         match self.state.lock().place.path == self.root.as_str() {
             true => security_of_share(found),
             false => found,
+        }
+    }
+
+    /// Updates the open's place if a directory above it was renamed while it was open.
+    pub fn follow_directory_renames(&self, state: &State) {
+        let Some(record) = state.open_at(self.open) else { return };
+        if record.former_path.is_none() {
+            return;
+        }
+        let place = &mut self.state.lock().place;
+        let has_same_name =
+            place.parent == record.place.parent && place.name() == record.place.name();
+        if has_same_name && *place != record.place {
+            *place = record.place.clone();
         }
     }
 

@@ -16,7 +16,7 @@ mod table;
 mod tree;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -115,6 +115,8 @@ pub struct Session {
     next_tree: AtomicU32,
     /// Names that renames in progress are about to give.
     pub new_names: NewNames,
+    /// The client has sent Apple's create context AAPL, on any channel.
+    negotiated_aapl: AtomicBool,
     ended: Signal,
 }
 
@@ -155,8 +157,19 @@ impl Session {
             }),
             next_tree: AtomicU32::new(1),
             new_names: NewNames::default(),
+            negotiated_aapl: AtomicBool::new(false),
             ended: Signal::new(),
         }
+    }
+
+    /// Records that the client has sent the create context AAPL. macOS does so once for a session.
+    pub fn note_aapl(&self) {
+        self.negotiated_aapl.store(true, Ordering::Relaxed);
+    }
+
+    /// True if the client has identified itself as macOS by the create context AAPL.
+    pub fn has_negotiated_aapl(&self) -> bool {
+        self.negotiated_aapl.load(Ordering::Relaxed)
     }
 
     /// True if Session.State is Expired: the user has to authenticate again.

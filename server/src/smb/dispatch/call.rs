@@ -250,6 +250,7 @@ impl Call {
             (SessionOpen::File(open), Either::Disk(context))
                 if open.open.open.0 == file.persistent && open.tree == context.tree.id =>
             {
+                open.follow_directory_renames(&context.node.cluster.state());
                 Ok(Target::File(context, open))
             }
             (SessionOpen::Pipe(open), Either::Ipc(context))

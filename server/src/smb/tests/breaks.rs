@@ -135,8 +135,15 @@ async fn many_requests_can_wait_for_the_rename_of_a_directory() {
     let mut to = local.state.lock().place.clone();
     to.path = "e".to_owned();
     let open = local.open;
-    let (replace, replace_if_exists, aside, link) = (None, false, None, false);
-    let rename = Command::BeginRename { open, to, replace, replace_if_exists, aside, link };
+    let rename = Command::BeginRename {
+        open,
+        to,
+        replace: None,
+        replace_if_exists: false,
+        aside: None,
+        link: false,
+        moves_own_opens: false,
+    };
     let begun = cluster.apply(rename);
     let Outcome::Begun { duty } = begun else { panic!("{begun:?}") };
     let mut others = stranger(&node).await;

@@ -28,6 +28,8 @@ pub mod descriptor;
 #[cfg(test)]
 pub mod dialect;
 #[cfg(test)]
+pub mod directory_rename;
+#[cfg(test)]
 pub mod durable;
 #[cfg(test)]
 pub mod empty_output;

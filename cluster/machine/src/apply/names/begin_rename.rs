@@ -2,6 +2,7 @@
 
 use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
 
+use super::directory_move::MovedOpens;
 use crate::apply::*;
 use crate::command::{DutyId, Place};
 use crate::outcome::{Duty, DutyKind};
@@ -41,7 +42,11 @@ impl Transition<'_> {
             return decided;
         }
         let moved = Some(file).filter(|_| !link);
-        if let Some(decided) = self.clear_way(&found, moved, target, set_aside) {
+        let moved_opens = self.moved_opens(&found, file, command);
+        if let Err(refusal) = self.check_moved_places(&moved_opens, &found, file, to) {
+            return refusal.into();
+        }
+        if let Some(decided) = self.clear_way(&found, moved, &moved_opens, target, set_aside) {
             return decided;
         }
         if let Some(decided) = set_aside.and_then(|target| self.contend_replacement(target, to)) {
@@ -52,6 +57,7 @@ impl Transition<'_> {
             return Decided::Wait(on);
         }
         let duty = self.begin_move(life_of(who), (file, found), to, target, (aside, link));
+        self.begin_directory_move(&moved_opens);
         Decided::Now(Outcome::Begun { duty })
     }
 
@@ -165,18 +171,20 @@ impl Transition<'_> {
     }
 
     /// Breaks the cached handles that the rename concerns. These are handles of the file that moves, of the file that
-    /// is replaced unless it is `set_aside`, and of everything beneath both. `None` once nothing prevents the rename
-    /// any more.
+    /// is replaced unless it is `set_aside`, and of everything beneath both except `moved_opens`. `None` once nothing
+    /// prevents the rename any more.
     fn clear_way(
         &mut self,
         open: &Open,
         moved: Option<FileKey>,
+        moved_opens: &MovedOpens,
         target: Option<FileKey>,
         set_aside: Option<FileKey>,
     ) -> Option<Decided> {
         let name = self.goes_by_name().then(|| NameKey::of(&open.place));
+        let is_by_name = |other: &Open| name.as_ref().is_none_or(|name| other.is_by(name));
         if let Some(file) = moved
-            && self.break_handles(file, open.lease_id(), name.as_ref())
+            && self.break_handles(file, open.lease_id(), &is_by_name)
         {
             sometimes!("rename_waits_for_a_handle_lease");
             return Some(Decided::Wait(WaitOn::File(file)));
@@ -185,7 +193,9 @@ impl Transition<'_> {
         in_the_way.retain(|target| Some(*target) != set_aside);
         let beneath = |state: &State| -> Vec<Beneath> {
             let both = [moved, target].into_iter().flatten();
-            both.flat_map(|above| state.beneath(above)).collect()
+            let is_moved =
+                |what: &Beneath| matches!(what, Beneath::Open(id) if moved_opens.contains(id));
+            both.flat_map(|above| state.beneath(above)).filter(|what| !is_moved(what)).collect()
         };
         for beneath in beneath(self.state) {
             match beneath {
@@ -198,12 +208,13 @@ impl Transition<'_> {
         let mut known = BTreeSet::new();
         in_the_way.retain(|file| known.insert(*file));
         // If a lease cannot be broken, the rename is refused, and then no other lease is broken either.
-        if in_the_way.iter().any(|file| self.is_held_open(*file)) {
+        let stays_behind = |other: &Open| !moved_opens.contains(&other.id);
+        if in_the_way.iter().any(|file| self.is_held_open(*file, &stays_behind)) {
             return Some(Refusal::AccessDenied.into());
         }
         let mut waits = None;
         for other in in_the_way {
-            if self.break_handles(other, None, None) {
+            if self.break_handles(other, None, &stays_behind) {
                 waits = waits.or(Some(Decided::Wait(WaitOn::File(other))));
             }
         }
@@ -228,10 +239,10 @@ impl Transition<'_> {
     }
 
     /// True if an open of the file stays whatever is broken: one without a handle lease, or a
-    /// persistent one whose client is away.
-    fn is_held_open(&self, file: FileKey) -> bool {
+    /// persistent one whose client is away. Only opens count for which `concerns` is true.
+    fn is_held_open(&self, file: FileKey, concerns: &dyn Fn(&Open) -> bool) -> bool {
         self.state.file(file).is_some_and(|state| {
-            state.opens().any(|open| {
+            state.opens().filter(|open| concerns(open)).any(|open| {
                 let cached = open
                     .lease_id()
                     .and_then(|lease| state.lease(lease))
@@ -241,18 +252,17 @@ impl Transition<'_> {
         })
     }
 
-    /// Breaks the handle leases on a file, except `own`. With a `name`, only those of opens by that name. Returns true
-    /// if a break must be waited for.
+    /// Breaks the handle leases on a file, except `own`, if `concerns` is true for one of their opens. Returns true if
+    /// a break must be waited for.
     fn break_handles(
         &mut self,
         file: FileKey,
         own: Option<LeaseId>,
-        name: Option<&NameKey>,
+        concerns: &dyn Fn(&Open) -> bool,
     ) -> bool {
         let reachable = |lease| self.state.is_reachable(lease);
-        let concerns = |open: &Open| name.is_none_or(|name| open.is_by(name));
         let state = self.state.file(file);
-        let met = state.map(|state| state.contend_name(own, &concerns, &reachable));
+        let met = state.map(|state| state.contend_name(own, concerns, &reachable));
         self.meet(file, met.unwrap_or_default()).waits
     }
 }

@@ -36,6 +36,10 @@ impl Transition<'_> {
             sometimes!("deletion_waits_for_the_name");
             return None;
         }
+        if self.state.moving_directory_above(&place).is_some() {
+            // The storage would not find the name, and the file would stay.
+            return None;
+        }
         let directory = file.is_directory();
         self.undoom(key, &name);
         let holder =

@@ -28,6 +28,9 @@ impl Transition<'_> {
         if done {
             self.tell_carried_out(&record.duty.kind);
         }
+        if let DutyKind::Rename { to, directory: true, .. } = &record.duty.kind {
+            self.end_directory_move(file, done.then_some(to));
+        }
         match record.duty.kind {
             DutyKind::Delete { place, .. } => {
                 let state = self.file_mut(file);
@@ -114,7 +117,7 @@ impl Transition<'_> {
         }
     }
 
-    fn move_open(&mut self, open: OpenId, to: &Place) {
+    pub(super) fn move_open(&mut self, open: OpenId, to: &Place) {
         let mut name = None;
         self.change_open(open, |open| {
             let before = std::mem::replace(&mut open.place, to.clone());

@@ -1,6 +1,7 @@
 //! Commands about names: reservations, renames, deletions and changes that clients watch.
 
 pub mod begin_rename;
+pub mod directory_move;
 pub mod duties;
 pub mod end_duty;
 pub mod name_changes;

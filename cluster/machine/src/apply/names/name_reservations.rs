@@ -150,6 +150,7 @@ mod tests {
             replace_if_exists: true,
             aside: None,
             link: false,
+            moves_own_opens: false,
         };
         assert_eq!(expects(&rename, &NameKey::of(&place("new"))), Some(replace));
         assert_eq!(expects(&rename, &NameKey::of(&place("other"))), None);

@@ -47,9 +47,12 @@ impl Transition<'_> {
         Ok(Decided::Now(Outcome::Granted(Box::new(grant))))
     }
 
-    /// The rename of the open's file that is under way, if any. Until it ends, the open cannot be given back: its new
-    /// node would look for the file at the old path.
+    /// The rename of the open's file, or of a directory above it, that is under way. Until it ends, the open cannot be
+    /// given back: its new node would look for the file at the old path.
     pub(in crate::apply) fn being_renamed(&self, open: OpenId) -> Option<WaitOn> {
+        if let Some(dir) = self.state.moving_directory_above(&self.state.open(open)?.place) {
+            return Some(WaitOn::File(dir));
+        }
         let file = self.state.file_of(open)?;
         let duty = self.state.duty(self.state.file(file)?.duty()?)?;
         matches!(duty.duty.kind, DutyKind::Rename { .. }).then_some(WaitOn::File(file))

@@ -242,10 +242,10 @@ impl<'a> Trail<'a> {
         }
         self.node.cluster.read_index().await.map_err(|why| Unreached::Failed(why.into()))?;
         let state = self.node.cluster.state();
-        let is_moving = state.file(self.open.file).is_some_and(|file| file.duty().is_some());
-        let has_moved = state
-            .open_at(self.open.open)
-            .is_some_and(|open| Some(&open.place) != self.tried.as_ref());
+        let place = state.open_at(self.open.open).map(|open| &open.place);
+        let is_moving = state.file(self.open.file).is_some_and(|file| file.duty().is_some())
+            || place.is_some_and(|place| state.moving_directory_above(place).is_some());
+        let has_moved = place.is_some_and(|place| Some(place) != self.tried.as_ref());
         drop(state);
         if has_moved {
             return Ok(());

@@ -55,6 +55,9 @@ async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult
     if ctx.tree.maximal_access == AccessMask::NONE {
         return Err(NtStatus::ACCESS_DENIED.into());
     }
+    if request.contexts.apple.is_some() {
+        ctx.session.note_aapl();
+    }
     let negotiated = ctx.connection.negotiated();
     if negotiated.is_none_or(|negotiated| !negotiated.is_smb3()) {
         // 3.3.5.9.11: before 3.0 there is no version 2 of a lease.

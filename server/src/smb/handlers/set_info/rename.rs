@@ -10,6 +10,7 @@ use std::pin::pin;
 use futures::future::{Either, select};
 use holdfast_cluster::command::{Command, Place};
 use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileLinkInformation, FileRenameInformation};
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, FileTime};
@@ -259,6 +260,15 @@ async fn aside(ctx: &RequestContext, look: &Look) -> Result<Option<Place>, Failu
     Ok(Some(Place { ancestors: Vec::new(), ..places::child(&folder, NAMELESS) }))
 }
 
+/// True if the client's own opens beneath a directory move with it, instead of preventing its
+/// rename as [MS-FSA] 2.1.5.15.12 demands. macOS expects that: Time Machine renames its first backup
+/// while it has files open in it.
+fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
+    open.directory
+        && ctx.session.has_negotiated_aapl()
+        && ctx.node.cluster.state().version() >= RENAME_MOVES_OWN_OPENS
+}
+
 /// Makes one attempt. False if another file has got the name meanwhile.
 async fn attempt(
     ctx: &RequestContext,
@@ -277,6 +287,7 @@ async fn attempt(
         replace_if_exists,
         aside: aside(ctx, &look).await?,
         link: gives == Gives::Link,
+        moves_own_opens: moves_own_opens(ctx, open),
     };
     let settling = pin!(settle(&ctx.node, &ctx.pending, command));
     // If the rename has to wait for other opens to be closed, lookups of the new name need not wait
