@@ -146,7 +146,14 @@ impl Volume {
         let unchanged = Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_OMIT };
         let write = Timespec { tv_sec: 0, tv_nsec: rustix::fs::UTIME_NOW };
         let times = Timestamps { last_access: unchanged, last_modification: write };
-        rustix::fs::futimens(fd, &times).map_err(on("set times"))
+        match rustix::fs::futimens(fd, &times) {
+            // Only the owner may set one time alone. Every writer may set both to the current time.
+            Err(Errno::PERM) => {
+                rustix::fs::futimens(fd, &Timestamps { last_access: write, ..times })
+            }
+            result => result,
+        }
+        .map_err(on("set times"))
     }
 
     /// Sets times. Creation time and ChangeTime are stored with the attributes.

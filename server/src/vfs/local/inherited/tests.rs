@@ -11,7 +11,7 @@ use super::super::posix_acl::unix_rights;
 use super::super::tests::Scratch;
 use super::super::volume::{View, Volume};
 use super::*;
-use crate::vfs::{IntentMark, NewNode, VolumePath};
+use crate::vfs::{IntentMark, NewNode, Overwrite, VolumePath};
 
 const KINDS: [FileKind; 2] = [FileKind::File, FileKind::Directory];
 
@@ -137,4 +137,34 @@ fn a_group_that_cannot_be_inherited_opens_the_file_to_no_other_group() {
         withhold_group_permissions(&mut actual);
         assert_eq!(actual, expected);
     }
+}
+
+/// A node of the Debian package does not run as root. Where this test does not either, it owns the file.
+#[test]
+fn a_file_of_another_account_is_overwritten_and_keeps_its_owner_and_mode() {
+    let scratch = scratch();
+    let path = scratch.path().join("run.sh");
+    fs::write(&path, "old").unwrap();
+    fs::set_permissions(&path, Permissions::from_mode(0o777)).unwrap();
+    let before = rights(&path);
+    let volume = Volume::open(scratch.path(), VolumeId(7), View::Now { snapshots: None }).unwrap();
+    let file = File::options().read(true).write(true).open(&path).unwrap();
+    let what = Overwrite {
+        attributes: FileAttributes::ARCHIVE,
+        supersede: false,
+        allocation: 0,
+        attributes_extended: Vec::new(),
+        streams_in_use: Default::default(),
+        stable: false,
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            if rustix::process::geteuid().is_root() {
+                rustix::thread::set_thread_uid(rustix::fs::Uid::from_raw(65534)).unwrap();
+            }
+            assert_eq!(volume.overwrite(file.as_fd(), &what), Ok(()));
+        });
+    });
+    assert_eq!(fs::read(&path).unwrap(), b"");
+    assert_eq!(rights(&path), before);
 }
