@@ -332,12 +332,21 @@ impl Connection {
     }
 
     /// Handles CANCEL ([MS-SMB2] 3.3.5.16): cancels the request that it names, if that still runs.
+    ///
+    /// Unless it signs with AES-GMAC, Samba's client (seen with 4.17) sends MessageId 0 for a request
+    /// whose interim response it has not read yet, and then waits for ever. That id belongs to
+    /// NEGOTIATE, so it is taken for the connection's only request. Among several, none is guessed.
     pub(crate) fn cancel(&self, header: &Header) {
-        let id = match header.form {
-            HeaderForm::Async { async_id } => async_id,
-            HeaderForm::Sync { .. } => header.message_id,
+        let requests = self.requests.lock();
+        let pending = match header.form {
+            HeaderForm::Async { async_id } => requests.pending.get(&async_id),
+            HeaderForm::Sync { .. } if header.message_id == 0 && requests.pending.len() == 1 => {
+                requests.pending.values().next()
+            }
+            HeaderForm::Sync { .. } => requests.pending.get(&header.message_id),
         };
-        let pending = self.requests.lock().pending.get(&id).cloned();
+        let pending = pending.cloned();
+        drop(requests);
         if let Some(pending) = pending {
             pending.cancel();
         }

@@ -258,3 +258,26 @@ async fn writes_to_an_open_file_share_log_entries_and_are_reported_again_and_aga
         assert!(cluster.applied() - before < WRITES / 2);
     }
 }
+
+#[tokio::test]
+async fn a_cancel_without_a_message_id_ends_only_a_sole_request() {
+    let (node, _cluster) = node();
+    for (requests, first_answer) in [(1, Opcode::CHANGE_NOTIFY), (2, Opcode::ECHO)] {
+        let mut client = WireClient::on_share(&node, "data").await;
+        let dir = directory(&mut client, "", CreateOptions::NONE).await;
+        let mut cancel = client.header(Opcode::ECHO);
+        client.send(vec![(cancel, EchoRequest.into())]).await;
+        client.receive().await.expect("an answer");
+        for _ in 0..requests {
+            waits(&mut client, watch(dir, ANYTHING)).await;
+        }
+        cancel.command = Opcode::CANCEL;
+        cancel.message_id = 0;
+        client.send(vec![(cancel, CancelRequest.into())]).await;
+        // The response of a cancelled request comes before that of the next request.
+        let echo = client.header(Opcode::ECHO);
+        client.send(vec![(echo, EchoRequest.into())]).await;
+        let (header, _) = client.receive().await.expect("an answer");
+        assert_eq!(header.command, first_answer, "{requests} requests");
+    }
+}
