@@ -1,18 +1,29 @@
 //! Renames of directories with open files in them. Clients that have negotiated AAPL may do that if
 //! the opens are their own.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use holdfast_cluster::command::Command;
+use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::AppleQuery;
-use holdfast_proto::msg::{CloseRequest, CreateContexts, CreateRequest, FileId, Response};
-use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, Dialect, ShareAccess};
+use holdfast_proto::msg::{
+    CloseRequest, CreateContexts, CreateRequest, FileId, ReadRequest, Response,
+};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, Dialect, ShareAccess, VolumeId,
+};
 
-use crate::node::Node;
-use crate::smb::testing::WireClient;
+use crate::node::{Node, places};
+use crate::ports::Vfs;
+use crate::smb::testing::{self, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::stream::{read, write};
 use crate::smb::tests::{node, open, open_file};
+use crate::vfs::memory::MemoryVolume;
+use crate::vfs::{Named, RenameMode};
 
 async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {
@@ -96,4 +107,51 @@ async fn open_files_keep_other_clients_from_renaming_their_directory() {
     assert_eq!(rename_to(&mut client, directory, "e").await, NtStatus::ACCESS_DENIED);
     close(&mut other, file).await;
     assert_eq!(rename_to(&mut client, directory, "e").await, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_file_without_a_descriptor_is_found_while_its_directory_moves() {
+    let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
+    let volumes = BTreeMap::from([(VolumeId(1), volume.clone())]);
+    let (node, cluster) = testing::node_with(2, volumes);
+    let mut client = mac(&node).await;
+    let directory = open_with(&mut client, "d", CreateOptions::DIRECTORY_FILE).await;
+    let created = open_file(&mut client, r"d\f").await;
+    assert_eq!(write(&mut client, created, 0, b"data").await, NtStatus::SUCCESS);
+    close(&mut client, created).await;
+    let file = open_existing(&mut client, r"d\f").await.expect("the file");
+    // The node has two descriptors, and gives them to these files.
+    for name in ["a", "b", "c"] {
+        let other = open_file(&mut client, name).await;
+        assert_eq!(write(&mut client, other, 0, b"x").await, NtStatus::SUCCESS);
+    }
+
+    let session = node.sessions.get(client.session).expect("a session");
+    let opens = session.file_opens();
+    let local = |id: FileId| opens.iter().find(|it| it.volatile == id.volatile).expect("an open");
+    assert!(!local(file).descriptor.is_open());
+    let from = local(directory).state.lock().place.clone();
+    let root = places::parent_dir(&from).expect("a valid place");
+    let begun = cluster.apply(Command::BeginRename {
+        open: local(directory).open,
+        to: places::child(&root, "e"),
+        replace: None,
+        replace_if_exists: false,
+        aside: None,
+        link: false,
+        moves_own_opens: true,
+    });
+    let Outcome::Begun { duty } = begun else { panic!("{begun:?}") };
+    let old_name = Named { dir: &root, name: "d", key: local(directory).file };
+    let renamed = volume.rename(node.issuer(), old_name, &root, "e", RenameMode::NeverReplace);
+    renamed.await.expect("renamed on the storage");
+
+    // The log still has the old path. The READ gets an interim response instead of an error.
+    let request = ReadRequest { file_id: file, length: 4, ..Default::default() };
+    let header = client.header(Opcode::READ);
+    client.send(vec![(header, request.into())]).await;
+    assert_eq!(client.receive().await.expect("a response").0.status, NtStatus::PENDING);
+    cluster.apply(Command::EndDuty { duty: duty.id, done: true });
+    let (_, response) = client.receive().await.expect("a final response");
+    assert!(matches!(response, Response::Read(read) if read.data == b"data"[..]));
 }
