@@ -253,12 +253,8 @@ impl AdminClient {
     }
 
     /// Makes the cluster a member of the keytab's realm, or adds newer keys.
-    pub async fn put_keytab(
-        &mut self,
-        keytab: Vec<u8>,
-        maps_names: Option<bool>,
-    ) -> Result<(), AdminError> {
-        self.stub.put_keytab(pb::PutKeytabRequest { keytab, maps_names }).await?;
+    pub async fn put_keytab(&mut self, request: pb::PutKeytabRequest) -> Result<(), AdminError> {
+        self.stub.put_keytab(request).await?;
         Ok(())
     }
 

@@ -29,7 +29,7 @@ pub(super) fn with_keytab(
     let invalid = |error: keytab::KeytabError| Status::invalid_argument(error.to_string());
     let realm = keytab::entries(&request.keytab).map_err(invalid)?[0].realm.clone();
     let before = state.domain().cloned().unwrap_or_default();
-    let old_keys = OldKeys::KeepForAWeek;
+    let old_keys = if request.drop_old_keys { OldKeys::Drop } else { OldKeys::KeepForAWeek };
     let stored = keytab::hand_over(&before.keytab.0, &request.keytab, old_keys, now);
     let stored = stored.map_err(invalid)?;
     if stored.len() > limits::KEYTAB_BYTES {
@@ -134,6 +134,7 @@ pub(super) async fn status(node: &Node) -> pb::DomainStatus {
         account,
         names: names.into_iter().collect(),
         keys,
+        keys_refused: key_trouble.is_some(),
         maps_names: domain.maps_names,
         ntlm: match domain.ntlm {
             NtlmRule::ClusterUsers => pb::NtlmRule::ClusterUsers,
@@ -200,6 +201,7 @@ fn keys(entries: &[KeytabEntry<'_>], now: Duration) -> Vec<pb::DomainKey> {
             version: entry.version,
             age_seconds,
             aes: false,
+            expires_in_seconds: entry.expires.map(|expires| expires.saturating_sub(now).as_secs()),
         });
         key.age_seconds = key.age_seconds.max(age_seconds);
         key.aes |= entry.is_aes();
@@ -219,6 +221,22 @@ mod tests {
     use crate::smb::testing;
 
     #[tokio::test]
+    async fn replaced_keys_are_listed_with_their_expiry_until_they_are_dropped() {
+        let (node, cluster) = testing::node(BTreeMap::new());
+        let put = async |new: TestKey, drop_old_keys| {
+            let request =
+                pb::PutKeytabRequest { keytab: keytab(&[new]), maps_names: None, drop_old_keys };
+            let settings = with_keytab(&cluster.state(), &request, node.clock.wall()).unwrap();
+            cluster.apply(Command::SetDomain { settings: Some(settings) });
+            let keys = status(&node).await.keys.into_iter();
+            keys.map(|key| (key.version, key.expires_in_seconds.is_some())).collect::<Vec<_>>()
+        };
+        assert_eq!(put(key(7, 1), false).await, [(7, false)]);
+        assert_eq!(put(key(2, 2), false).await, [(2, false), (7, true)]);
+        assert_eq!(put(key(2, 2), true).await, [(2, false)]);
+    }
+
+    #[tokio::test]
     async fn too_many_keys_are_refused_with_a_remedy() {
         let (_node, cluster) = testing::node(BTreeMap::new());
         let keys: Vec<_> = (1..=1_000).map(|version| key(version, 1)).collect();
@@ -232,7 +250,7 @@ mod tests {
         let (node, cluster) = testing::node(BTreeMap::new());
         let put = |realm, maps_names| {
             let keytab = keytab(&[TestKey { realm, ..key(3, 7) }]);
-            let request = pb::PutKeytabRequest { keytab, maps_names };
+            let request = pb::PutKeytabRequest { keytab, maps_names, drop_old_keys: false };
             let settings = with_keytab(&cluster.state(), &request, Duration::ZERO).unwrap();
             cluster.apply(Command::SetDomain { settings: Some(settings.clone()) });
             settings

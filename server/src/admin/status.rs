@@ -86,6 +86,7 @@ pub(super) fn status_of(
         arbiter: view.is_arbiter(),
         log_trouble: view.log_trouble().unwrap_or_default(),
         listen_trouble: view.listen_trouble().unwrap_or_default(),
+        in_domain: state.domain().is_some(),
         waits_for_storage: false,
         missing_volumes: Vec::new(),
         unfit_volumes: state

@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder};
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
@@ -36,7 +36,9 @@ pub enum DomainCommand {
         long_about = "Create the cluster's account in a domain, and use it.\n\n\
             This runs the program adcli, which finds the domain by DNS. The password of the administrator is asked \
             for, or read as one line from standard input. Run it again to change the password of the account: \
-            tickets for the old one stay valid.",
+            tickets for the old one stay valid for a week.\n\n\
+            The account has the name of the cluster (`holdfast cluster init --name`). If it exists and this cluster \
+            does not have its keys, nothing is changed without --take-over-account.",
         after_help = "Example:\n  holdfast domain join example.org --user Administrator"
     )]
     Join {
@@ -51,13 +53,19 @@ pub enum DomainCommand {
         /// Further name by which clients connect, such as that of a floating address. Can be given several times
         #[arg(long, value_name = "DNS-NAME")]
         name: Vec<String>,
+        /// Use an account that exists already. Its password changes, so that a cluster or host that uses it stops working
+        #[arg(long)]
+        take_over_account: bool,
+        /// Refuse tickets for older keys at once, instead of a week later. For keys that somebody may have stolen
+        #[arg(long)]
+        drop_old_keys: bool,
         #[command(flatten)]
         node: NodeSelector,
     },
     /// Use the account whose keys a keytab has
     #[command(long_about = "Use the account whose keys a keytab has.\n\n\
-        `adcli`, `net ads keytab`, `ktpass` and `kadmin ktadd` write such files. Keys that tickets may still use are \
-        kept for a week after newer ones have replaced them. You can remove the file afterwards.")]
+        `adcli`, `net ads keytab`, `ktpass` and `kadmin ktadd` write such files. Every key of the file is used. \
+        Other keys of the cluster expire a week later, because clients have tickets for them. You can remove the file afterwards.")]
     Keytab {
         /// The keytab
         file: PathBuf,
@@ -65,6 +73,9 @@ pub enum DomainCommand {
         /// users have no SIDs. Do not use it for a Windows domain
         #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = yes_or_no)]
         map_names: Option<bool>,
+        /// Drop the keys that the file lacks at once, instead of a week later. For keys that somebody may have stolen
+        #[arg(long)]
+        drop_old_keys: bool,
         #[command(flatten)]
         node: NodeSelector,
     },
@@ -119,20 +130,34 @@ const NO_GROUPS: &str = "none";
 pub fn run(command: DomainCommand) -> CommandResult {
     block_on(async {
         match command {
-            DomainCommand::Join { domain, user, ou, name, node } => {
+            DomainCommand::Join {
+                domain,
+                user,
+                ou,
+                name,
+                take_over_account,
+                drop_old_keys,
+                node,
+            } => {
                 let mut client = node.connect().await?;
                 let cluster = client.status().await?.cluster_name;
-                let account = Account { domain, user, ou, names: name, cluster };
+                let account = Account {
+                    domain,
+                    user,
+                    ou,
+                    names: name,
+                    cluster,
+                    take_over: take_over_account,
+                };
                 let keytab = account.join(&client.domain().await?)?;
-                client.put_keytab(keytab, None).await?;
-                report(&mut client).await
+                let request = pb::PutKeytabRequest { keytab, maps_names: None, drop_old_keys };
+                hand_over(&mut client, request).await
             }
-            DomainCommand::Keytab { file, map_names, node } => {
+            DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
                 let keytab = input::read_file(&file, SizeLimit::KEYTAB)
                     .map_err(|error| format!("{}: {error}", file.display()))?;
-                let mut client = node.connect().await?;
-                client.put_keytab(keytab, map_names).await?;
-                report(&mut client).await
+                let request = pb::PutKeytabRequest { keytab, maps_names: map_names, drop_old_keys };
+                hand_over(&mut node.connect().await?, request).await
             }
             DomainCommand::Set { ntlm, administrators, node } => {
                 let mut client = node.connect().await?;
@@ -151,8 +176,18 @@ pub fn run(command: DomainCommand) -> CommandResult {
     })
 }
 
-/// Reports a new membership. The nodes need a moment until they use the keys.
-async fn report(client: &mut AdminClient) -> CommandResult {
+/// Hands a keytab over, and reports the membership. The nodes need a moment until they use the keys.
+async fn hand_over(client: &mut AdminClient, request: pb::PutKeytabRequest) -> CommandResult {
+    let drop_old_keys = request.drop_old_keys;
+    client.put_keytab(request).await?;
+    // A node of an older version ignores the option, and does not report this field.
+    if drop_old_keys && !client.status().await?.in_domain {
+        return Err(
+            "the new keys are in use, but the old ones were not dropped: this node runs an older \
+                    program. Update every node, and run this again"
+                .into(),
+        );
+    }
     let deadline = Instant::now() + KEYTAB_USED_WAIT;
     let mut status = client.domain().await?;
     while !status.troubles.is_empty() && Instant::now() < deadline {
@@ -188,6 +223,8 @@ struct Account {
     names: Vec<String>,
     /// Name of the cluster.
     cluster: String,
+    /// An account that exists may be used, even if the cluster does not have its keys.
+    take_over: bool,
 }
 
 impl Account {
@@ -204,35 +241,63 @@ impl Account {
             .into());
         }
         let password = password::read(&self.user)?;
+        let name = format!("{}$", self.computer_name());
+        let is_own = before.account.eq_ignore_ascii_case(&name) && !before.keys_refused;
+        if !is_own && !self.take_over && self.exists(&password)? {
+            return Err(format!(
+                "the domain has an account {name} already, and this cluster does not have its keys; nothing was \
+                 changed. A cluster or host that uses the account would stop working, so each cluster needs a name \
+                 of its own (`holdfast cluster init --name`). If nothing else uses it, add --take-over-account"
+            )
+            .into());
+        }
         let folder = PrivateFolder::new()?;
         let keytab = folder.0.join("keytab");
-        let mut adcli = Command::new("adcli")
-            .args(self.arguments(&keytab))
-            .stdin(Stdio::piped())
-            .spawn()
-            .map_err(|error| format!("cannot run adcli: {error}; install the package adcli"))?;
-        if let Some(mut input) = adcli.stdin.take() {
-            input.write_all(password.as_bytes())?;
-        }
-        if !adcli.wait()?.success() {
+        let mut join = self.adcli("join");
+        join.args(self.join_arguments(&keytab));
+        if !run_with_password(&mut join, &password)?.status.success() {
             return Err("adcli has failed; nothing was changed in the cluster".into());
         }
         Ok(input::read_file(&keytab, SizeLimit::KEYTAB)?)
     }
 
-    fn arguments(&self, keytab: &Path) -> Vec<String> {
-        let label = self.cluster.split('.').next().unwrap_or_default();
-        let host = match self.cluster.contains('.') {
+    /// True if the domain has an account with the name of the cluster.
+    fn exists(&self, password: &str) -> Result<bool, String> {
+        let mut show = self.adcli("show-computer");
+        show.arg(self.host_name()).stdout(Stdio::null()).stderr(Stdio::piped());
+        let output = run_with_password(&mut show, password)?;
+        let message = String::from_utf8_lossy(&output.stderr);
+        // The exit status is the same as for other errors.
+        if output.status.success() || message.contains("No computer account for") {
+            return Ok(output.status.success());
+        }
+        Err(format!("{}\nadcli has failed; nothing was changed in the cluster", message.trim_end()))
+    }
+
+    fn computer_name(&self) -> String {
+        self.cluster.split('.').next().unwrap_or_default().to_uppercase()
+    }
+
+    fn host_name(&self) -> String {
+        match self.cluster.contains('.') {
             true => self.cluster.to_lowercase(),
             false => format!("{}.{}", self.cluster, self.domain).to_lowercase(),
-        };
+        }
+    }
+
+    /// A subcommand of adcli that logs on as the administrator.
+    fn adcli(&self, subcommand: &str) -> Command {
+        let mut adcli = Command::new("adcli");
+        adcli.args([subcommand, "--stdin-password"]);
+        adcli.arg(format!("--domain={}", self.domain));
+        adcli.arg(format!("--login-user={}", self.user));
+        adcli
+    }
+
+    fn join_arguments(&self, keytab: &Path) -> Vec<String> {
         let mut arguments = vec![
-            "join".to_owned(),
-            "--stdin-password".to_owned(),
-            format!("--domain={}", self.domain),
-            format!("--login-user={}", self.user),
-            format!("--computer-name={}", label.to_uppercase()),
-            format!("--host-fqdn={host}"),
+            format!("--computer-name={}", self.computer_name()),
+            format!("--host-fqdn={}", self.host_name()),
             format!("--host-keytab={}", keytab.display()),
             "--service-name=cifs".to_owned(),
         ];
@@ -241,6 +306,17 @@ impl Account {
             .extend(self.names.iter().map(|name| format!("--add-service-principal=cifs/{name}")));
         arguments
     }
+}
+
+fn run_with_password(adcli: &mut Command, password: &str) -> Result<Output, String> {
+    let mut child = adcli
+        .stdin(Stdio::piped())
+        .spawn()
+        .map_err(|error| format!("cannot run adcli: {error}; install the package adcli"))?;
+    if let Some(mut input) = child.stdin.take() {
+        input.write_all(password.as_bytes()).map_err(|error| format!("adcli: {error}"))?;
+    }
+    child.wait_with_output().map_err(|error| format!("adcli: {error}"))
 }
 
 /// A folder for secrets that only this user can read. It is removed in the end.
@@ -285,7 +361,11 @@ fn text_of(status: &pb::DomainStatus) -> String {
     };
     let key = |key: &pb::DomainKey| {
         let old = if key.aes { "" } else { ", without AES" };
-        format!("version {} ({} days old{old})", key.version, key.age_seconds / DAY)
+        let expiry = key.expires_in_seconds.map(|left| left.div_ceil(DAY));
+        let expiry = expiry.map(|days| format!(", expires in {days} days")).unwrap_or_default();
+        // Samba writes -1 if it does not know the version.
+        let version = key.version as i32;
+        format!("version {version} ({} days old{old}{expiry})", key.age_seconds / DAY)
     };
     let keys: Vec<String> = status.keys.iter().map(key).collect();
     let account = if status.account.is_empty() { "not in the keytab" } else { &status.account };
@@ -316,6 +396,7 @@ fn record_of(status: &pb::DomainStatus) -> Json {
             ("version", key.version.into()),
             ("age_seconds", key.age_seconds.into()),
             ("aes", key.aes.into()),
+            ("expires_in_seconds", key.expires_in_seconds.map_or(Json::Null, Json::from)),
         ])
     };
     Json::Record(vec![

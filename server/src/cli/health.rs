@@ -7,10 +7,13 @@ use holdfast_cluster::ports::Clock;
 
 use super::block_on;
 use super::node_selector::NodeSelector;
-use crate::admin::pb;
 use crate::admin::pb::node::Standing;
+use crate::admin::{AdminClient, pb};
 use crate::host::certificates::{ENDS_SOON, date};
 use crate::host::clock::HostClock;
+
+/// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.
+const DOMAIN_CHECK_WAIT: Duration = Duration::from_secs(6);
 
 /// State of a node and its cluster. The numbers are the exit status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,13 +27,36 @@ enum Health {
 
 /// Prints one line about the node and its cluster. The exit status is the [`Health`].
 pub fn run(node: &NodeSelector) -> ExitCode {
-    let status = block_on(async { Ok(node.connect().await?.status().await?) });
-    let (health, findings) = match status {
-        Ok(status) => judge(&status, HostClock.wall()),
-        Err(error) => (Health::Down, vec![error.to_string()]),
-    };
+    let judged = block_on(async {
+        let mut client = node.connect().await?;
+        let status = client.status().await?;
+        let (health, findings) = judge(&status, HostClock.wall());
+        if health == Health::Down || status.arbiter || !status.in_domain {
+            return Ok((health, findings));
+        }
+        let troubles = domain_troubles(&mut client).await;
+        Ok(match health {
+            _ if troubles.is_empty() => (health, findings),
+            Health::Good => (Health::NeedsAttention, troubles),
+            _ => (health, [findings, troubles].concat()),
+        })
+    });
+    let (health, findings) = judged.unwrap_or_else(|error| (Health::Down, vec![error.to_string()]));
     println!("{}", line(health, &findings));
     ExitCode::from(health as u8)
+}
+
+/// What keeps users of the domain from logging on to the node.
+async fn domain_troubles(client: &mut AdminClient) -> Vec<String> {
+    let troubles = match tokio::time::timeout(DOMAIN_CHECK_WAIT, client.domain()).await {
+        Ok(Ok(domain)) => domain.troubles,
+        Ok(Err(error)) => vec![error.to_string()],
+        Err(_) => vec![format!(
+            "not checked within {} s: see `holdfast domain status`",
+            DOMAIN_CHECK_WAIT.as_secs()
+        )],
+    };
+    troubles.iter().map(|trouble| format!("domain: {trouble}")).collect()
 }
 
 fn line(health: Health, findings: &[String]) -> String {
