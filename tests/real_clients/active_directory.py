@@ -1,18 +1,21 @@
 """An Active Directory domain by Samba, whose users and machines use a cluster: takeover, new keys under load, groups, names.
 
-Needs root, and the packages samba, samba-ad-provision, winbind, adcli and krb5-user. Without them, nothing is tested.
+Needs root, and the packages samba, samba-ad-provision, samba-dsdb-modules, winbind, adcli, krb5-user and smbclient. Without
+them, nothing is tested.
 """
 import argparse
 import contextlib
 import json
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
+import unittest.mock
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 
@@ -34,6 +37,7 @@ from runner import check, run_each
 
 PASSWORD = "Passw0rd.2"
 STATUS_ACCESS_DENIED = 0xC0000022
+DAY = 24 * 60 * 60
 
 
 class Member:
@@ -46,10 +50,18 @@ class Member:
         return run(binary(), *words, "--node-dir", self.cluster.node_dir(self.node), good=good, stdin=stdin)
 
     def join(self, *options):
+        file = self.cluster.node_dir(1) / "krb5.keytab"
+        before = file.read_bytes() if file.exists() else None
         self.holdfast(
             "domain", "join", REALM.lower(), "--user", "Administrator", *options, stdin=SambaController.ADMINISTRATOR + "\n",
         )
-        until(self.every_node_has_the_keys, "a node does not get the keys")
+        until(lambda: self.every_node_has_the_keys() and file.read_bytes() != before, "a node does not get the keys")
+
+    def try_to_join(self):
+        return self.holdfast("domain", "join", REALM.lower(), good=False, stdin=SambaController.ADMINISTRATOR + "\n")
+
+    def health(self):
+        return self.holdfast("status", "--check", good=False)
 
     def every_node_has_the_keys(self):
         nodes = [self.cluster.node_dir(node) / "krb5.keytab" for node in range(1, self.cluster.count + 1)]
@@ -154,6 +166,48 @@ def new_keys(member):
     print(f"  {load.logons} logons")
 
 
+def account_created_again(member):
+    """The account is deleted and joined again, so that its key version starts anew. Then the old keys are dropped."""
+    controller = member.controller
+    old_tickets = controller.ticket("alice", PASSWORD)
+    member.client(old_tickets).drop()
+    controller.change("domain.delete(domain.search(expression='(sAMAccountName=HOLDFAST$)')[0].dn)\n")
+    until(lambda: "no account HOLDFAST$" in member.health(), "a deleted account is not reported", 30)
+    member.join()
+    for tickets in (old_tickets, controller.ticket("alice", PASSWORD)):
+        member.client(tickets).drop()
+    expiries = [key["expires_in_seconds"] for key in member.status()["keys"]]
+    check(expiries[0] is None and all(6 * DAY < left <= 7 * DAY for left in expiries[1:]), f"keys expire in {expiries}")
+    member.join("--drop-old-keys")
+    file = member.cluster.node_dir(1) / "krb5.keytab"
+    until(lambda: len(set(re.findall(r"^ *(\d+) ", run("klist", "-k", file), re.MULTILINE))) == 1, "old keys stay")
+    member.client(controller.ticket("alice", PASSWORD)).drop()
+
+
+def second_cluster(member):
+    """Another cluster of the same name takes the account only on request, and the first one reports that."""
+    with DevCluster(nodes=1) as cluster:
+        second = Member(cluster, member.controller, node=1)
+        told = second.try_to_join()
+        check("--take-over-account" in told and not second.status()["realm"], f"the account was taken:\n{told}")
+        check(not member.status()["troubles"], f"a refused join has changed the account: {member.status()}")
+        second.join("--take-over-account")
+    until(lambda: "outdated" in member.health(), "`status --check` does not report outdated keys", 30)
+    told = run(binary(), "doctor", "--config", member.cluster.node_dir(member.node) / "node.toml", good=False, timeout=180)
+    check("outdated" in told, f"`doctor` does not report outdated keys:\n{told}")
+    told = member.try_to_join()
+    check("--take-over-account" in told and "is a member" not in told, f"the account was taken back:\n{told}")
+    member.join("--take-over-account")
+    check(not member.status()["troubles"], f"problems remain: {member.status()}")
+
+
+def add_computer(controller, name):
+    controller.change(
+        f"once(domain.newcomputer, {name!r})\n"
+        f"domain.setpassword('(sAMAccountName={name}$)', {PASSWORD!r})\n"
+    )
+
+
 def floating_address(member):
     """Kerberos to the DNS name of a floating address, which moves to another node; also for the account of a machine."""
     cluster, controller = member.cluster, member.controller
@@ -166,10 +220,7 @@ def floating_address(member):
         cluster.wait_all()
     member.join("--name", name)
     until(lambda: address in member.holdfast("address", "add", address, good=False), "no floating address", 30)
-    controller.change(
-        "once(domain.newcomputer, 'client1')\n"
-        f"domain.setpassword('(sAMAccountName=client1$)', {PASSWORD!r})\n"
-    )
+    add_computer(controller, "client1")
     tickets = [controller.ticket("alice", PASSWORD), controller.ticket("client1$", PASSWORD)]
     for holder in (1, 2):
         member.holdfast("address", "move", address, str(holder))
@@ -230,6 +281,7 @@ WINBIND_SETTINGS = """[global]
  security = ads
  netbios name = HOLDFAST
  machine password timeout = 0
+ winbind separator = +
  kerberos method = dedicated keytab
  dedicated keytab file = {folder}/keytab
  idmap config * : backend = tdb
@@ -237,47 +289,116 @@ WINBIND_SETTINGS = """[global]
 """
 
 
-def ntlm(_member):
-    """Users of the domain log on with NTLM to a node whose winbind has the cluster's account."""
-    run("unshare", "--mount", "--propagation", "private", sys.executable, __file__, "--winbind-member", timeout=120)
+SERVICE_USER, SERVICE_ID, UNIX_ID_OF_CAROL = "holdfast-test", 64_001, 64_002
+
+
+def ntlm(member):
+    """The winbind recipe of docs/domain.md: users of the domain log on with NTLM to a node that runs as a service user."""
+    add_computer(member.controller, "client1")
+    run("unshare", "--mount", "--propagation", "private", sys.executable, __file__, "--winbind-member", timeout=300)
+
+
+def start_winbind(stack, folder):
+    """Joins the domain with Samba and starts winbind, with the folders that Debian's package makes."""
+    own_samba_folders()
+    run("install", "-d", "-m", "0750", "-g", "winbindd_priv", "/var/lib/samba/winbindd_privileged")
+    settings = WINBIND_SETTINGS.format(short=SambaController.SHORT, realm=REALM, folder=folder)
+    replace_file("/etc/samba/smb.conf", folder / "smb.conf", settings)
+    administrator = f"Administrator%{SambaController.ADMINISTRATOR}"
+    run("net", "ads", "join", "-U", administrator, f"dnshostname={SERVER}", "--no-dns-updates")
+    run("net", "ads", "keytab", "create")
+    with (folder / "log").open("wb") as log:
+        winbind = subprocess.Popen(
+            ["setpriv", "--pdeathsig", "KILL", "winbindd", "-F", "--no-process-group", "--debug-stdout"],
+            stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True,
+        )
+    stack.callback(lambda: (os.killpg(winbind.pid, signal.SIGKILL), winbind.wait()))
+    until(lambda: "succeeded" in run("wbinfo", "-t", good=False), "winbind does not start", 60)
+
+
+class ServiceCluster(DevCluster):
+    """One node that runs as the service user, with these supplementary groups. Commands still run as root."""
+
+    def __init__(self, program):
+        super().__init__(nodes=1)
+        self.program, self.groups = program, "--clear-groups"
+        os.chown(self.dir, SERVICE_ID, SERVICE_ID)
+
+    def start(self, timeout=90):
+        wrapper = self.dir / "as-service-user"
+        user = f"--reuid={SERVICE_ID} --regid={SERVICE_ID} {self.groups}"
+        wrapper.write_text(f'#!/bin/sh\nexec env -u KRB5_CONFIG setpriv {user} --pdeathsig keep {self.program} "$@"\n')
+        wrapper.chmod(0o755)
+        with unittest.mock.patch.dict(os.environ, HOLDFAST_BIN=str(wrapper)):
+            return super().start(timeout)
+
+    def restart_in_group(self, group):
+        self.keep = True
+        self.stop()
+        self.keep, self.groups = False, f"--groups={group}"
+        self.start()
 
 
 def winbind_member():
     """Runs in a mount namespace of its own, so that its winbind is not that of the controller."""
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-winbind-")))
-        own_samba_folders()
-        settings = WINBIND_SETTINGS.format(short=SambaController.SHORT, realm=REALM, folder=folder)
-        replace_file("/etc/samba/smb.conf", folder / "smb.conf", settings)
-        administrator = f"Administrator%{SambaController.ADMINISTRATOR}"
-        run("net", "ads", "join", "-U", administrator, f"dnshostname={SERVER}", "--no-dns-updates")
-        run("net", "ads", "keytab", "add", "cifs")
-        with (folder / "log").open("wb") as log:
-            winbind = subprocess.Popen(
-                ["setpriv", "--pdeathsig", "KILL", "winbindd", "-F", "--no-process-group", "--debug-stdout"],
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True,
-            )
-        stack.callback(lambda: (os.killpg(winbind.pid, signal.SIGKILL), winbind.wait()))
-        until(lambda: "succeeded" in run("wbinfo", "-t", good=False), "winbind does not start", 30)
-        cluster = stack.enter_context(DevCluster(nodes=1))
-        member, share = Member(cluster, None, node=1), cluster.share
+        start_winbind(stack, folder)
+        # The service user may be unable to reach the folder of the build.
+        folder.chmod(0o755)
+        (folder / "holdfast").touch()
+        run("mount", "--bind", binary(), folder / "holdfast")
+        stack.callback(run, "umount", "--lazy", folder / "holdfast")
+        accounts = "".join(
+            f"{name}:x:{number}:{number}::/nonexistent:/usr/sbin/nologin\n"
+            for name, number in ((SERVICE_USER, SERVICE_ID), ("HF+carol", UNIX_ID_OF_CAROL))
+        )
+        replace_file("/etc/passwd", folder / "passwd", pathlib.Path("/etc/passwd").read_text() + accounts)
+        cluster = stack.enter_context(ServiceCluster(folder / "holdfast"))
+        member = Member(cluster, None, node=1)
         member.holdfast("domain", "keytab", folder / "keytab")
+        told = member.holdfast("domain", "set", "--ntlm", "all-users", good=False)
+        check("winbindd_priv" in told, f"a node that cannot verify passwords is not told why:\n{told}")
+        cluster.restart_in_group("winbindd_priv")
         member.holdfast("domain", "set", "--ntlm", "all-users")
-        # Domain Admins administer the cluster.
-        member.holdfast("share", "allow", share, "S-1-5-32-544")
-        for user, password, expected in (
-            (rf"{SambaController.SHORT}\{administrator}", "", "blocks"),
-            (rf"{SambaController.SHORT}\Administrator", "%wrong", "LOGON_FAILURE"),
-            (rf"{SambaController.SHORT}\bob", f"%{PASSWORD}", "ACCESS_DENIED"),
-            (cluster.user, f"%{cluster.password}", "ACCESS_DENIED"),
-        ):
-            told = run("smbclient", f"//{cluster.address(1)}/{share}", "-p", cluster.port, "--use-kerberos=off",
-                       "-U", user + password, "-c", "ls", good=False)
-            check(expected in told, f"{user}{password}: not {expected}\n{told}")
+        check(not member.status()["troubles"], f"the recipe leaves problems: {member.status()}")
+        ntlm_logons(member)
+
+
+def ntlm_logons(member):
+    """Each account has the groups that the domain and the host give it, and no others."""
+    cluster, share = member.cluster, member.cluster.share
+
+    def expect(expected, user, password=PASSWORD, command="ls"):
+        told = run("smbclient", f"//{cluster.address(1)}/{share}", "-p", cluster.port, "--use-kerberos=off",
+                   "-t", "60", "-U", f"{user}%{password}", "-c", command, good=False)
+        check(expected in told, f"{user}: not {expected}\n{told}")
+
+    # Domain Admins administer the cluster.
+    member.holdfast("share", "allow", share, "S-1-5-32-544")
+    expect("blocks", r"HF\Administrator", SambaController.ADMINISTRATOR)
+    expect("LOGON_FAILURE", r"HF\Administrator", "wrong")
+    expect("ACCESS_DENIED", r"HF\bob")
+    expect("ACCESS_DENIED", cluster.user, cluster.password)
+    member.holdfast("share", "allow", share, r"HF\Domain Users")
+    expect("blocks", r"HF\bob")
+    folder = cluster.dir / "cluster" / "volume" / "of-carol"
+    folder.mkdir(0o750)
+    os.chown(folder, UNIX_ID_OF_CAROL, SERVICE_ID)
+    expect("blocks", r"HF\carol", command="ls of-carol/*")
+    expect("ACCESS_DENIED", r"HF\bob", command="ls of-carol/*")
+    expect("ACCESS_DENIED", r"HF\client1$")
+    told = member.holdfast("why", r"HF\client1$", share)
+    check("read  allowed" not in told, f"`why` counts a computer among the Domain Users:\n{told}")
+    member.holdfast("share", "allow", share, r"HF\Domain Computers")
+    expect("blocks", r"HF\client1$")
+    tickets = cluster.dir / "tickets"
+    run("kinit", "-c", f"FILE:{tickets}", f"bob@{REALM}", stdin=PASSWORD + "\n")
+    member.client(tickets, timeout=30).drop()
 
 
 # The last one gives the account another password.
-TESTS = [takeover, new_keys, groups, names, floating_address, ntlm]
+TESTS = [takeover, new_keys, account_created_again, second_cluster, groups, names, floating_address, ntlm]
 
 
 def main():
@@ -308,7 +429,8 @@ def main():
         cluster.port = 445
         stack.enter_context(cluster)
         member = Member(cluster, controller)
-        member.join()
+        # A domain that was kept has the account already.
+        member.join(*(["--take-over-account"] if arguments.keep else []))
         member.holdfast("user", "add", "alice", stdin="local-pass\n")
         print(f"  the domain: ok ({time.monotonic() - begun:.1f} s)", flush=True)
         chosen = [test for test in TESTS if not arguments.tests or test.__name__ in arguments.tests]
