@@ -22,7 +22,8 @@ pub const FIRST: u32 = 1;
 ///   with everything that belongs to them. Kerberos keys of users.
 /// - 7: opens that their clients find again by an old name, however often the file was renamed.
 /// - 8: renames of directories that wait for deletions beneath them.
-/// - 9: the additions that the constants below name.
+/// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
+///   that changes on the host break. Renames of directories that move their client's own opens.
 pub const NEWEST: u32 = 9;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -83,6 +84,7 @@ impl Command {
     }
 
     /// The version that introduced this kind of command. A new kind has to be added here: the compiler asks for it.
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn introduced(&self) -> u32 {
         match self {
             Command::CloseDisconnected { .. } => 3,
