@@ -3,9 +3,11 @@
 Clients write without a stop through persistent opens with locks, and others open and close files. Each node is
 stopped in order and started as the program to be judged (HOLDFAST_BIN, or this clone's release build). What
 only that knows is refused until all nodes are updated, and begins by itself then; after that, the older program
-is turned away.
+is turned away. With root, a Linux kernel writes to a mount meanwhile. Sessions that sign with AES-GMAC continue
+with AES-CMAC. After the first release, nodes hold delegations when the update begins, and file ids stay the same.
 """
 import argparse
+import contextlib
 import json
 import os
 import pathlib
@@ -20,7 +22,14 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 from devcluster import DevCluster, binary
 from drain import holdfast
 from membership import Load, Members, Reopener, refused, until
-from runner import new_client
+from runner import check, new_client
+from smbprotocol.connection import SigningAlgorithms
+from update_clients import DELEGATION_REQUESTED, LOG_DELEGATIONS, DelegatedOpen, KernelMount, file_ids
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "linux_client"))
+
+from linux_client import lacks
+from mounts import enter_own_network
 
 
 def is_alive(pid):
@@ -43,7 +52,11 @@ def files_away(cluster):
     return [file["id"] for file in shown if file["node"] is None]
 
 
-def update(cluster, members, load):
+def signing_algorithms(load):
+    return {writer.client.connection.signing_algorithm_id for writer in load.writers}
+
+
+def update(cluster, members, load, mount, delegated):
     away = new_client(cluster, 2)
     if not away.open("away.dat", lease=0).is_persistent():
         raise AssertionError("the open is not persistent")
@@ -55,6 +68,10 @@ def update(cluster, members, load):
         members.serve(node, members.settings(node))
         members.serves(node)
         time.sleep(1.0)
+        if mount:
+            mount.wait_for_progress()
+        if delegated and node == 1:
+            delegated[0].check_excludes_others(node)
         print(f"node {node} updated; {load.told()}", flush=True)
         if node < cluster.count:
             left = list(range(node + 1, cluster.count + 1))
@@ -77,18 +94,41 @@ def update(cluster, members, load):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--old", type=pathlib.Path, required=True, help="the older program")
+    parser.add_argument("--first-release", action="store_true", help="it has no delegations, and other file ids")
     parser.add_argument("--clients", type=int, default=3)
     arguments = parser.parse_args()
     # Its own node goes: a persistent open whose answer was lost would keep the next one out.
     Reopener.how = {"persistent": False, "durable": False}
     old, new = str(arguments.old.resolve()), str(binary())
+    if lacking := lacks():
+        print(f"left out: the kernel mount, because {lacking}")
+    else:
+        enter_own_network()
     os.environ["HOLDFAST_BIN"] = old
-    with DevCluster(extra=["--no-respawn"]) as cluster:
+    os.environ["HOLDFAST_LOG"] = LOG_DELEGATIONS
+    with DevCluster(extra=["--no-respawn"]) as cluster, contextlib.ExitStack() as mounts:
         os.environ["HOLDFAST_BIN"] = new
         members = Members(cluster)
         try:
+            first = arguments.first_release
+            mount = None if lacking else mounts.enter_context(KernelMount(cluster, 2, ids_change=first))
+            if mount:
+                mount.wait_for_progress()
             load = Load(cluster, arguments.clients, [[1, 2, 3], [2, 3, 1], [3, 1, 2]], opener=1)
-            update(cluster, members, load)
+            check(signing_algorithms(load) == {SigningAlgorithms.AES_GMAC}, "no session signs with AES-GMAC")
+            names = ["", "away.dat", "drain0.dat"]
+            ids = file_ids(cluster, 1, names)
+            delegated = [] if first else [DelegatedOpen(cluster, node) for node in (2, 3)]
+            update(cluster, members, load, mount, delegated)
+            for held in delegated:
+                held.check_reconnects(1)
+            for node in range(1, cluster.count + 1):
+                check(first or file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
+                log = (cluster.dir / f"serve{node}.log").read_text()
+                check(DELEGATION_REQUESTED not in log, f"node {node} asks for delegations")
+            if mount:
+                mount.finish()
+            check(signing_algorithms(load) == {SigningAlgorithms.AES_CMAC}, "a session still signs with AES-GMAC")
             written = load.end(asked=2)
             print(f"{written} blocks written, none lost; what is new has begun")
             members.running[3].terminate()

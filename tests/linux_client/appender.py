@@ -1,0 +1,69 @@
+"""Appends to open files on a mount until it is told to stop: the program that `KernelMount` runs in the kernel client.
+
+Every call must succeed. In the end, the files must hold each line once, and have the inode numbers of the beginning."""
+
+import argparse
+import os
+import pathlib
+import subprocess
+import time
+
+MOUNT = pathlib.Path("/mnt/share")
+# The directory that the kernel client shares with its host.
+SIGNALS = pathlib.Path("/run/share")
+FILES = 3
+PAUSE_SECONDS = 0.05
+
+
+def line(number: int) -> bytes:
+    return f"line {number:08}\n".encode()
+
+
+def inode_numbers(directory: pathlib.Path) -> dict[str, int]:
+    return {path.name: path.stat().st_ino for path in [directory, *directory.iterdir()]}
+
+
+def append_until_stopped(descriptors: list[int]) -> int:
+    """Returns the number of lines in each file."""
+    lines = 0
+    while not (SIGNALS / "stop").exists():
+        for descriptor in descriptors:
+            os.write(descriptor, line(lines))
+            os.fsync(descriptor)
+        lines += 1
+        (SIGNALS / "lines.new").write_text(str(lines))
+        (SIGNALS / "lines.new").replace(SIGNALS / "lines")
+        time.sleep(PAUSE_SECONDS)
+    return lines
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("share", help="//SERVER/SHARE")
+    parser.add_argument("options", help="for mount")
+    parser.add_argument("--ids-change", action="store_true", help="mount again in the end, and expect other inodes")
+    arguments = parser.parse_args()
+    mount = ["mount", "-t", "cifs", arguments.share, str(MOUNT), "-o", arguments.options]
+    MOUNT.mkdir()
+    subprocess.run(mount, check=True)
+    directory = MOUNT / "mounted"
+    directory.mkdir()
+    paths = [directory / f"log{number}" for number in range(FILES)]
+    descriptors = [os.open(path, os.O_CREAT | os.O_WRONLY) for path in paths]
+    inodes_before = inode_numbers(directory)
+
+    lines = append_until_stopped(descriptors)
+    for descriptor in descriptors:
+        os.close(descriptor)
+    if arguments.ids_change:
+        subprocess.run(["umount", MOUNT], check=True)
+        subprocess.run(mount, check=True)
+    else:
+        assert inode_numbers(directory) == inodes_before, "the inode numbers have changed"
+    for path in paths:
+        assert path.read_bytes() == b"".join(map(line, range(lines))), f"{path} differs from what was written"
+    print(f"kernel mount: {lines} lines in each of {FILES} open files, no error")
+
+
+if __name__ == "__main__":
+    main()
