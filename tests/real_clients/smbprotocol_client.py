@@ -13,7 +13,7 @@ import uuid
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "clients"))
 
-from devcluster import ROOT, binary
+from devcluster import ROOT, DevCluster, binary
 from holdclient import (
     RH,
     RWH,
@@ -36,17 +36,31 @@ def applied(cluster):
     return json.loads(subprocess.run(words, check=True, capture_output=True, timeout=20).stdout)["applied"]
 
 
-def entries_of_short_opens(cluster):
-    """Only what must survive the node costs log entries, where one node works alone. The counts hold on any machine."""
+def entries_of_short_opens(cluster, most_unless_persistent=2.4):
+    """An open and a close cost one log entry each. The counts hold on any machine."""
     client = new_client(cluster, 1)
     client.open("first.dat", persistent=False).close()
     time.sleep(1)
-    for persistent, most in [(False, 0.5), (True, 2.4)]:
+    for persistent, most in [(False, most_unless_persistent), (True, 2.4)]:
         before = applied(cluster)
         for _ in range(20):
             client.open("first.dat", persistent=persistent).close()
         each = (applied(cluster) - before) / 20
         check(each <= most, f"{each} log entries to open and close a file, persistent: {persistent}")
+
+
+def entries_with_delegation(_cluster):
+    """Only what must survive the node costs log entries, where one node with delegation works alone."""
+    with DevCluster() as cluster:
+        settings = cluster.node_dir(1) / "node.toml"
+        settings.write_text(settings.read_text().replace("[cluster]\n", "[cluster]\ndelegation = true\n"))
+        os.kill(cluster.pid(1), signal.SIGTERM)
+        deadline = time.monotonic() + 30
+        while "cluster.delegation is on" not in (cluster.node_dir(1) / "log").read_text():
+            check(time.monotonic() < deadline, "node 1 does not restart with a warning")
+            time.sleep(0.05)
+        cluster.wait_all()
+        entries_of_short_opens(cluster, most_unless_persistent=0.5)
 
 
 def lease_and_durable(cluster):
@@ -258,6 +272,7 @@ def faults_beside_other_clients(cluster):
 
 TESTS = [
     entries_of_short_opens,
+    entries_with_delegation,
     breaks_across_nodes,
     breaks_on_one_node,
     lease_and_durable,
