@@ -61,7 +61,7 @@ def update(cluster, members, load, mount, delegated):
     if not away.open("away.dat", lease=0).is_persistent():
         raise AssertionError("the open is not persistent")
     away.drop()
-    new_setting = ("share", "set", cluster.share, "--accept-unsigned", "--node-dir", cluster.node_dir(1))
+    new_setting = ("share", "set", cluster.share, "--file-mode", "0640", "--node-dir", cluster.node_dir(1))
     for node in range(1, cluster.count + 1):
         load.begin()
         stop(cluster, node)
@@ -79,7 +79,7 @@ def update(cluster, members, load, mount, delegated):
             refused("not every node knows this yet", *new_setting)
     until("the new version begins", lambda: members.status(1)["outdated_nodes"] == [])
     waiting = files_away(cluster)
-    if len(waiting) != 1:
+    if len(waiting) != 1 + len(delegated):
         raise AssertionError(f"{waiting} wait for their clients")
 
     def is_set():
@@ -116,7 +116,7 @@ def main():
                 mount.wait_for_progress()
             load = Load(cluster, arguments.clients, [[1, 2, 3], [2, 3, 1], [3, 1, 2]], opener=1)
             check(signing_algorithms(load) == {SigningAlgorithms.AES_GMAC}, "no session signs with AES-GMAC")
-            names = ["", "away.dat", "drain0.dat"]
+            names = ["", "closed.dat", "drain0.dat"]
             ids = file_ids(cluster, 1, names)
             delegated = [] if first else [DelegatedOpen(cluster, node) for node in (2, 3)]
             update(cluster, members, load, mount, delegated)
@@ -134,8 +134,8 @@ def main():
             members.running[3].terminate()
             members.running[3].wait(30)
             os.environ["HOLDFAST_BIN"] = old
-            # What the first released program says of a node's folder that a newer one has used.
-            refused("operation not supported", "serve", "--config", members.settings(3))
+            # What the released programs say of a node's folder that a newer one has used.
+            refused("operation not supported" if first else "has to be updated", "serve", "--config", members.settings(3))
             print("the older program is turned away")
         finally:
             members.stop()
