@@ -8,7 +8,7 @@ is one that is listed and passes.
     run.py                                  every suite that judges a server
     run.py --suite create --suite lease     two of them
     run.py --suite create.blob --logs DIR   one test, and what smbtorture said
-    run.py --short                          what tests/run does
+    run.py --short                          what tests/run extended does
     run.py --kerberos --suite session       logons with tickets of an MIT KDC; needs root
     run.py --across-nodes                   each new connection goes to the next node
     run.py --can-lose-channels              the program was built with `--features smbtorture`: channels
