@@ -1,4 +1,4 @@
-//! Who performs an administrative act: the process at the other end of the admin socket, as the kernel reports it.
+//! The actor of an administrative act: the process at the other end of the admin socket, as the kernel reports it.
 
 use std::task::{Context, Poll};
 use std::time::Duration;

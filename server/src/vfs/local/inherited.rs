@@ -53,9 +53,9 @@ pub(super) struct NewObject<'a> {
 /// The group of a new object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Group {
-    /// That of the server's account.
+    /// The group of the server's account.
     Own,
-    /// That of a set-group-id directory.
+    /// The group of a set-group-id directory.
     Inherited,
     /// The object should have the group of a set-group-id directory, and cannot get it.
     Refused,
