@@ -1,6 +1,7 @@
 """Appends to open files on a mount until it is told to stop: the program that `KernelMount` runs in the kernel client.
 
-Every call must succeed. In the end, the files must hold each line once, and have the inode numbers of the beginning."""
+Every call must succeed, except that fsync is repeated after EAGAIN. In the end, the files must hold each line once,
+and have the inode numbers of the beginning."""
 
 import argparse
 import os
@@ -13,6 +14,7 @@ MOUNT = pathlib.Path("/mnt/share")
 SIGNALS = pathlib.Path("/run/share")
 FILES = 3
 PAUSE_SECONDS = 0.05
+SYNC_REPEATS_MAX = 200
 
 
 def line(number: int) -> bytes:
@@ -23,13 +25,24 @@ def inode_numbers(directory: pathlib.Path) -> dict[str, int]:
     return {path.name: path.stat().st_ino for path in [directory, *directory.iterdir()]}
 
 
+def sync(descriptor: int) -> None:
+    """Linux 6.1 returns EAGAIN for a FLUSH that meets the end of its connection, or the reconnect."""
+    for _ in range(SYNC_REPEATS_MAX):
+        try:
+            return os.fsync(descriptor)
+        except BlockingIOError:
+            print("kernel mount: fsync is repeated after EAGAIN", flush=True)
+            time.sleep(PAUSE_SECONDS)
+    os.fsync(descriptor)
+
+
 def append_until_stopped(descriptors: list[int]) -> int:
     """Returns the number of lines in each file."""
     lines = 0
     while not (SIGNALS / "stop").exists():
         for descriptor in descriptors:
             os.write(descriptor, line(lines))
-            os.fsync(descriptor)
+            sync(descriptor)
         lines += 1
         (SIGNALS / "lines.new").write_text(str(lines))
         (SIGNALS / "lines.new").replace(SIGNALS / "lines")
@@ -62,7 +75,7 @@ def main() -> None:
         assert inode_numbers(directory) == inodes_before, "the inode numbers have changed"
     for path in paths:
         assert path.read_bytes() == b"".join(map(line, range(lines))), f"{path} differs from what was written"
-    print(f"kernel mount: {lines} lines in each of {FILES} open files, no error")
+    print(f"kernel mount: {lines} lines in each of {FILES} open files, none lost")
 
 
 if __name__ == "__main__":
