@@ -48,7 +48,8 @@ fn aes256_key(password: &str, salt: &str, iterations: NonZeroU32) -> Zeroizing<[
 }
 
 fn stretch(password: &str, salt: &str, iterations: NonZeroU32, key: &mut [u8]) {
-    let (salt, password) = (salt.as_bytes(), password.as_bytes());
+    let salt = salt.as_bytes();
+    let password = password.as_bytes();
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA1, iterations, salt, password, key);
 }
 

@@ -35,7 +35,9 @@ pub(super) fn start(
 fn write(events: &Receiver<AuditRecord>, dropped: &AtomicU64, mut to: impl Lines) {
     let mut is_failing = false;
     while let Ok(first) = events.recv() {
-        let (mut lines, mut count, mut time) = (String::new(), 0, first.event.time);
+        let mut lines = String::new();
+        let mut count = 0;
+        let mut time = first.event.time;
         let mut next = Some(first);
         while let Some(record) = next {
             time = record.event.time;

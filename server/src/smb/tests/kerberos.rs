@@ -260,7 +260,7 @@ async fn each_refused_password_has_its_cause_in_the_log_and_the_same_status() {
     }
 }
 
-/// Whoever intercepts a ticket, and presents it before its owner does, does not have the key in it.
+/// An attacker who presents an intercepted ticket before its owner does lacks the ticket's session key.
 #[tokio::test]
 async fn a_copied_ticket_is_of_no_use_without_its_key() {
     let (node, cluster) = member(DomainSettings::default());
