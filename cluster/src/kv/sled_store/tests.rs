@@ -111,6 +111,9 @@ fn store_as_released(path: &Path, values: &[(&str, Bytes)]) {
         db.insert([b"v", key.as_bytes()].concat(), record).unwrap();
     }
     db.flush().unwrap();
+    drop(db);
+    // sled's background threads keep the file locked until they have finished.
+    File::open(path.join("db")).unwrap().lock().unwrap();
 }
 
 #[tokio::test]
