@@ -1,10 +1,9 @@
 //! The SMB client of `holdfast bench` and of the runners, and what the simulator's clients share with it. It knows
 //! wire formats alone, so that all of them can disagree with the server.
 //!
-//! [`connection::Connection`] is a connection over real sockets. The simulator has its own. [`Logon`] brings
-//! either to a share.
+//! [`connection::Connection`] is a connection over a socket. The simulator's caching clients have their own.
+//! [`Logon`] brings either to a share.
 
-#[cfg(not(madsim))]
 pub mod connection;
 mod logon;
 mod offer;

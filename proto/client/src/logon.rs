@@ -39,6 +39,7 @@ const NTLM_FLAGS: NegotiateFlags = NegotiateFlags(
 const CAPABILITIES: GlobalCapabilities = GlobalCapabilities(
     GlobalCapabilities::LEASING.0
         | GlobalCapabilities::LARGE_MTU.0
+        | GlobalCapabilities::DIRECTORY_LEASING.0
         | GlobalCapabilities::PERSISTENT_HANDLES.0,
 );
 

@@ -11,10 +11,11 @@ use holdfast_proto::msg::oplock_break::{
     OplockBreakResponse,
 };
 use holdfast_proto::{NtStatus, Opcode};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::protection::Protection;
-use super::{CREDITS, Inner, Waiting, encoded};
+use super::{BreakHandler, CREDITS, Inner, Leases, Waiting, encoded};
 use crate::Answer;
 
 impl Inner {
@@ -35,7 +36,7 @@ impl Inner {
         };
         for part in parts {
             if part.header.message_id == UNSOLICITED {
-                self.take_break(&part.header, &part.message);
+                self.take_break(part.header, part.message);
             } else {
                 self.take_answer(part.header, part.message, is_encrypted);
             }
@@ -74,13 +75,18 @@ impl Inner {
             }
             return self.close();
         }
-        // The lease is recorded before later messages are processed: a lease break may follow at once.
-        if header.command == Opcode::CREATE
-            && header.status.is_success()
-            && let Ok(Response::Create(create)) = Response::decode(&header, &message)
-            && let Some(lease) = create.contexts.lease
-        {
-            self.leases.lock().granted(&lease);
+        match &self.break_handler {
+            // The lease is recorded before later messages are processed: a lease break may follow at once.
+            BreakHandler::Cache(leases) => {
+                if header.command == Opcode::CREATE
+                    && header.status.is_success()
+                    && let Ok(Response::Create(create)) = Response::decode(&header, &message)
+                    && let Some(lease) = create.contexts.lease
+                {
+                    leases.lock().granted(&lease);
+                }
+            }
+            BreakHandler::Observer(observe) => observe(Answer { header, message: message.clone() }),
         }
         if let Some(answers) = answers {
             // The sender of the request may have stopped waiting.
@@ -88,18 +94,22 @@ impl Inner {
         }
     }
 
-    fn take_break(&self, header: &Header, message: &Bytes) {
-        match Response::decode(header, message) {
+    fn take_break(&self, header: Header, message: Bytes) {
+        let leases = match &self.break_handler {
+            BreakHandler::Cache(leases) => leases,
+            BreakHandler::Observer(observe) => return observe(Answer { header, message }),
+        };
+        match Response::decode(&header, &message) {
             Ok(Response::OplockBreak(OplockBreakResponse::LeaseNotification(notification))) => {
-                self.lease_break(&notification);
+                self.lease_break(leases, &notification);
             }
             other => self.bad(format!("unasked for: {other:?}")),
         }
     }
 
     /// Processes a lease break and acknowledges it ([MS-SMB2] 3.2.5.19.2).
-    fn lease_break(&self, notification: &LeaseBreakNotification) {
-        let Some(lease_state) = self.leases.lock().broken(notification) else { return };
+    fn lease_break(&self, leases: &Mutex<Leases>, notification: &LeaseBreakNotification) {
+        let Some(lease_state) = leases.lock().broken(notification) else { return };
         if !notification.flags.contains(LeaseBreakFlags::ACK_REQUIRED) {
             return;
         }

@@ -1,14 +1,12 @@
-//! A connection over real sockets: frames, message ids, credits, and protection in both directions. Leases are
-//! recorded, and their breaks acknowledged, at any time.
+//! A connection to a server: frames, message ids, credits, and protection in both directions.
 
 mod arrivals;
 mod leases;
 mod protection;
+#[cfg(not(madsim))]
 mod socket;
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -23,15 +21,13 @@ use holdfast_proto::msg::{CancelRequest, Envelope, Request};
 use holdfast_proto::types::SessionId;
 use holdfast_proto::wire::Encoded;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::{Answer, Exchange, NoAnswer, Sent};
 pub use leases::{CachedBlock, Leases};
 use protection::{Encryption, Protection};
-use socket::connect;
 
 /// Credits that a request asks for if it costs one. Others ask for as many more as they cost.
 const CREDITS: u16 = 64;
@@ -62,6 +58,15 @@ pub enum Parting {
     Silent,
 }
 
+/// Who deals with leases and oplocks.
+enum BreakHandler {
+    /// The connection records leases, and acknowledges their breaks at once.
+    #[cfg_attr(madsim, expect(dead_code, reason = "only real sockets have it"))]
+    Cache(Arc<Mutex<Leases>>),
+    /// The owner of the connection gets every response and break notification, in the order of their arrival.
+    Observer(Box<dyn Fn(Answer) + Send + Sync>),
+}
+
 struct Waiting {
     command: Opcode,
     answers: mpsc::UnboundedSender<Answer>,
@@ -82,7 +87,7 @@ pub struct Connection(Arc<Inner>);
 
 struct Inner {
     watcher: Arc<dyn Watcher>,
-    leases: Arc<Mutex<Leases>>,
+    break_handler: BreakHandler,
     state: Mutex<State>,
     frames: mpsc::UnboundedSender<Bytes>,
     /// Whether the connection is open, or how it ended. The first caller that ends it decides.
@@ -96,37 +101,19 @@ const ENDED: u8 = 1;
 const ENDED_SILENTLY: u8 = 2;
 
 impl Connection {
-    /// Connects to a node within `limit`. A `patient` connection does not check by itself whether the path is
-    /// lost.
-    pub async fn open(
-        address: SocketAddr,
-        limit: Duration,
-        patient: bool,
+    /// A connection over `stream` that acknowledges no break. `observer` gets every response and break notification,
+    /// in the order of their arrival.
+    pub fn observed(
+        stream: impl AsyncRead + AsyncWrite + Send + 'static,
         watcher: Arc<dyn Watcher>,
-        leases: Arc<Mutex<Leases>>,
-    ) -> io::Result<Connection> {
-        let stream = timeout(limit, connect(address, patient)).await??;
-        let (reader, writer) = stream.into_split();
-        let (frames, frames_rx) = mpsc::unbounded_channel::<Bytes>();
-        let state = State {
-            next_id: 0,
-            credits: 1,
-            waiting: BTreeMap::new(),
-            protection: Protection::None,
-            acknowledging: Envelope::default(),
-        };
-        let inner = Arc::new(Inner {
-            watcher,
-            leases,
-            state: Mutex::new(state),
-            frames,
-            ended: AtomicU8::new(OPEN),
-            closing: Notify::new(),
-            credits_came: Notify::new(),
-        });
-        tokio::spawn(inner.clone().write(writer, frames_rx));
+        observer: impl Fn(Answer) + Send + Sync + 'static,
+    ) -> Connection {
+        let (reader, mut writer) = tokio::io::split(stream);
+        let (inner, frames) = Inner::new(watcher, BreakHandler::Observer(Box::new(observer)));
+        let writing = inner.clone();
+        tokio::spawn(async move { writing.write_frames(&mut writer, frames).await });
         tokio::spawn(inner.clone().read(reader));
-        Ok(Connection(inner))
+        Connection(inner)
     }
 
     /// Ends the connection in the given way.
@@ -202,6 +189,31 @@ impl Exchange for Connection {
 }
 
 impl Inner {
+    /// A connection without a socket, and the frames that it will send.
+    fn new(
+        watcher: Arc<dyn Watcher>,
+        break_handler: BreakHandler,
+    ) -> (Arc<Inner>, mpsc::UnboundedReceiver<Bytes>) {
+        let (frames, frames_rx) = mpsc::unbounded_channel();
+        let state = State {
+            next_id: 0,
+            credits: 1,
+            waiting: BTreeMap::new(),
+            protection: Protection::None,
+            acknowledging: Envelope::default(),
+        };
+        let inner = Inner {
+            watcher,
+            break_handler,
+            state: Mutex::new(state),
+            frames,
+            ended: AtomicU8::new(OPEN),
+            closing: Notify::new(),
+            credits_came: Notify::new(),
+        };
+        (Arc::new(inner), frames_rx)
+    }
+
     fn is_closed(&self) -> bool {
         self.ended.load(Ordering::SeqCst) != OPEN
     }
@@ -314,20 +326,11 @@ impl Inner {
         content
     }
 
-    /// Writes frames until the connection is closed. The reader closes the socket.
-    async fn write(
-        self: Arc<Self>,
-        mut writer: OwnedWriteHalf,
-        mut frames: mpsc::UnboundedReceiver<Bytes>,
-    ) {
-        self.write_frames(&mut writer, &mut frames).await;
-        writer.forget();
-    }
-
+    /// Writes frames until the connection is closed.
     async fn write_frames(
         &self,
-        writer: &mut OwnedWriteHalf,
-        frames: &mut mpsc::UnboundedReceiver<Bytes>,
+        writer: &mut (impl AsyncWrite + Unpin),
+        mut frames: mpsc::UnboundedReceiver<Bytes>,
     ) {
         loop {
             let frame = tokio::select! {
@@ -336,10 +339,15 @@ impl Inner {
                 frame = frames.recv() => frame,
             };
             let Some(frame) = frame else { return };
+            // A simulated socket sends nothing before it is flushed.
+            let send = async {
+                writer.write_all(&frame).await?;
+                writer.flush().await
+            };
             let sent = tokio::select! {
                 biased;
                 () = self.until_closed() => return,
-                sent = writer.write_all(&frame) => sent,
+                sent = send => sent,
             };
             if sent.is_err() {
                 return self.close();
@@ -347,7 +355,7 @@ impl Inner {
         }
     }
 
-    async fn read(self: Arc<Self>, mut reader: OwnedReadHalf) {
+    async fn read(self: Arc<Self>, mut reader: impl AsyncRead + Unpin) {
         self.read_frames(&mut reader).await;
         self.close();
         if self.ended.load(Ordering::SeqCst) == ENDED_SILENTLY {
@@ -356,7 +364,7 @@ impl Inner {
     }
 
     /// Keeps the socket open without notice to the node, and reports how many bytes the node still sends.
-    async fn listen_in_silence(&self, reader: &mut OwnedReadHalf) {
+    async fn listen_in_silence(&self, reader: &mut (impl AsyncRead + Unpin)) {
         let deadline = Instant::now() + SILENCE;
         let mut arrived = BytesMut::new();
         while let Ok(Ok(bytes)) = timeout_at(deadline, reader.read_buf(&mut arrived)).await
@@ -367,7 +375,7 @@ impl Inner {
         }
     }
 
-    async fn read_frames(&self, reader: &mut OwnedReadHalf) {
+    async fn read_frames(&self, reader: &mut (impl AsyncRead + Unpin)) {
         let mut arrived = BytesMut::new();
         'connection: loop {
             arrived.reserve(missing(&arrived).max(READ_MIN));

@@ -4,12 +4,17 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::net::sockopt::{
     set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl, set_tcp_user_timeout,
 };
 use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{BreakHandler, Connection, Inner, Leases, Watcher};
 
 /// Time within which the other host must acknowledge data, in milliseconds. A slow or stopped server process
 /// does not matter, because its host acknowledges.
@@ -17,8 +22,31 @@ const ARRIVAL_LIMIT: u32 = 1_000;
 /// Time without data after which the connection probes the other host. Linux accepts whole seconds only.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// Connects to a node.
-pub(super) async fn connect(address: SocketAddr, patient: bool) -> io::Result<TcpStream> {
+impl Connection {
+    /// Connects to a node within `limit`. Leases are recorded in `leases`, and their breaks are acknowledged at once. A
+    /// `patient` connection does not check by itself whether the path is lost.
+    pub async fn open(
+        address: SocketAddr,
+        limit: Duration,
+        patient: bool,
+        watcher: Arc<dyn Watcher>,
+        leases: Arc<Mutex<Leases>>,
+    ) -> io::Result<Connection> {
+        let stream = timeout(limit, connect(address, patient)).await??;
+        let (reader, mut writer) = stream.into_split();
+        let (inner, frames) = Inner::new(watcher, BreakHandler::Cache(leases));
+        let writing = inner.clone();
+        tokio::spawn(async move {
+            writing.write_frames(&mut writer, frames).await;
+            // The reader closes the socket, which a silent parting delays.
+            writer.forget();
+        });
+        tokio::spawn(inner.clone().read(reader));
+        Ok(Connection(inner))
+    }
+}
+
+async fn connect(address: SocketAddr, patient: bool) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     if patient {
