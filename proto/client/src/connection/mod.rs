@@ -23,7 +23,7 @@ use holdfast_proto::wire::Encoded;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::{Answer, Exchange, NoAnswer, Sent};
 pub use leases::{CachedBlock, Leases};
@@ -260,7 +260,7 @@ impl Inner {
             if let Some(sent) = self.try_send(requests, envelope, charge)? {
                 return Ok(sent);
             }
-            timeout_at(deadline, credits_came).await.map_err(|_| NoAnswer)?;
+            timeout(time_until(deadline), credits_came).await.map_err(|_| NoAnswer)?;
         }
     }
 
@@ -367,7 +367,7 @@ impl Inner {
     async fn listen_in_silence(&self, reader: &mut (impl AsyncRead + Unpin)) {
         let deadline = Instant::now() + SILENCE;
         let mut arrived = BytesMut::new();
-        while let Ok(Ok(bytes)) = timeout_at(deadline, reader.read_buf(&mut arrived)).await
+        while let Ok(Ok(bytes)) = timeout(time_until(deadline), reader.read_buf(&mut arrived)).await
             && bytes > 0
         {
             self.watcher.heard_late(bytes);
@@ -402,6 +402,11 @@ impl Inner {
             }
         }
     }
+}
+
+/// The simulator has no `timeout_at`.
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now())
 }
 
 /// A request as a message, not signed yet.
