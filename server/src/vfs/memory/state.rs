@@ -171,7 +171,7 @@ impl State {
             Body::File(pages) => (pages.len(), pages.size().max(node.metadata.allocation)),
             Body::Directory(_) => (0, 0),
         };
-        let links = if id == ROOT { 1 } else { node.places.len() };
+        let links = if id == ROOT { 1 } else { self.node(self.file_of(id))?.places.len() };
         Ok(FileStat {
             key: self.key(id),
             file: self.key(self.file_of(id)),

@@ -79,12 +79,20 @@ fn basic(stat: &FileStat) -> FileBasicInformation {
 fn standard(ctx: &RequestContext, open: &LocalOpen, stat: &FileStat) -> FileStandardInformation {
     let state = ctx.node.cluster.state();
     let open_at = state.open_at(open.open);
-    let delete_pending = open_at.is_some_and(|found| state.is_deleted_at(open.file, &found.place));
-    let deleted = state.file(open.file).map_or(0, |file| file.deleted_names());
+    let is_deleted = open_at.is_some_and(|found| state.is_deleted_at(open.file, &found.place));
+    // A stream has the links of its file ([MS-FSA] 2.1.5.12.27).
+    let file = open_at
+        .filter(|found| found.place.is_stream())
+        .map_or(open.file, |found| found.place.parent);
+    let deleted = state.file(file).map_or(0, |file| file.deleted_names());
+    // POSIX also counts "." and the ".." of each subdirectory.
+    let links = if open.directory { 1 } else { stat.links };
+    let number_of_links = links.saturating_sub(deleted);
+    let delete_pending = is_deleted || number_of_links == 0;
     FileStandardInformation {
         allocation_size: stat.allocated,
         end_of_file: stat.len,
-        number_of_links: stat.links.saturating_sub(deleted),
+        number_of_links,
         delete_pending,
         directory: open.directory,
     }

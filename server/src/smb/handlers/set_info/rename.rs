@@ -101,6 +101,12 @@ async fn set(
                 }
             }
         };
+        if gives == Gives::Link && look.is_same_file {
+            return match information.replace_if_exists {
+                true => Ok(()),
+                false => Err(NtStatus::OBJECT_NAME_COLLISION.into()),
+            };
+        }
         let new = New { look, gives, replace_if_exists: information.replace_if_exists };
         if attempt(ctx, open, new, &mut asked).await? {
             return Ok(());
@@ -142,6 +148,8 @@ fn target(open: &LocalOpen, name: &str) -> Result<Target, NtStatus> {
 struct Look {
     to: Place,
     replace: Option<FileKey>,
+    /// The file has this name already, perhaps in another case.
+    is_same_file: bool,
 }
 
 async fn look_up(
@@ -156,9 +164,13 @@ async fn look_up(
     let rights = Rights::below(&resolved.security, ctx.session.token())?;
     rights.check_addition(open.directory)?;
     let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
-        let own = open.state.lock().place.clone();
+        // Another open may have renamed the file, and this node's replica may not show that yet.
+        let has_one_name = open.directory || leaf.stat.links == 1;
         let found = places::child(&resolved.parent, &leaf.name);
-        leaf.stat.key == open.file && found.parent == own.parent && found.folded() == own.folded()
+        let is_found = |own: &Place| found.parent == own.parent && found.folded() == own.folded();
+        let state = ctx.node.cluster.state();
+        leaf.stat.key == open.file
+            && (has_one_name || state.open_at(open.open).is_some_and(|own| is_found(&own.place)))
     });
     let name = match &resolved.leaf {
         // The existing file may have been found by its short name. The new file gets the long one.
@@ -189,7 +201,8 @@ async fn look_up(
         Some(leaf) => Some(leaf.stat.key),
         None => None,
     };
-    Ok(Look { to, replace })
+    let is_same_file = resolved.leaf.is_some_and(|leaf| leaf.stat.key == open.file);
+    Ok(Look { to, replace, is_same_file })
 }
 
 /// Looks the new name of a stream up. A stream can only be replaced if it is empty and not open.
@@ -215,7 +228,7 @@ async fn look_for_stream(
         }
         None => None,
     };
-    Ok(Some(Look { to: places::child(&file, name), replace }))
+    Ok(Some(Look { to: places::child(&file, name), replace, is_same_file: false }))
 }
 
 /// Gives the file the creation time of the one that had its new name a moment ago ([MS-FSA]
