@@ -26,6 +26,11 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
         &["holdfast_server", "holdfast_cluster"],
         "clients must be able to disagree with the server",
     ),
+    (
+        "sim/model",
+        &["holdfast_server", "holdfast_cluster", "holdfast_machine"],
+        "a mistake that model and server share is invisible",
+    ),
     ("sim/src/clients", &["holdfast_server"], "clients must be able to disagree with the server"),
     ("tests/src", &["holdfast_server", "holdfast_cluster"], "runners judge from outside"),
 ];

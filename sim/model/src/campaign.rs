@@ -1,0 +1,159 @@
+//! Plays many histories on one server, each in a directory of its own.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use holdfast_proto::NtStatus;
+use tokio::time::{Instant, sleep};
+
+use crate::deviation::Tolerances;
+use crate::history::{Features, History, Topology};
+use crate::player::{Outcome, Target, Verdict, Violation, Workspace, WorkspaceError, play};
+use crate::shrink::shrink;
+
+/// The pause before work on a directory is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Histories on one server. Several can be played at once.
+pub struct Campaign {
+    pub target: Target,
+    pub tolerances: Tolerances,
+    /// The directory that holds those of the histories, from the root of the share.
+    directory: String,
+    histories_begun: AtomicUsize,
+}
+
+/// What is done with a directory.
+#[derive(Clone, Copy)]
+enum Chore {
+    Create,
+    Remove,
+}
+
+impl Campaign {
+    /// A campaign in `directory`, which [`Self::create_directory`] creates.
+    pub fn new(target: Target, tolerances: Tolerances, directory: String) -> Campaign {
+        Campaign { target, tolerances, directory, histories_begun: AtomicUsize::new(0) }
+    }
+
+    pub fn topology(&self, features: Features) -> Topology {
+        let shares = self.target.shares.iter().map(|share| share.continuously_available);
+        Topology { nodes: self.target.nodes.len() as u8, shares: shares.collect(), features }
+    }
+
+    pub fn directory(&self) -> &str {
+        &self.directory
+    }
+
+    /// Finds out what the server offers, and checks that all nodes and shares show the directory of the campaign.
+    ///
+    /// # Errors
+    /// A node refuses, or cannot be reached.
+    pub async fn probe(&self) -> Result<Topology, WorkspaceError> {
+        for node in 0..self.target.nodes.len() {
+            for share in 0..self.target.shares.len() {
+                match Workspace::connect(&self.target, node, share)
+                    .await?
+                    .list(&self.directory)
+                    .await
+                {
+                    Err(WorkspaceError::Refused(
+                        _,
+                        NtStatus::OBJECT_NAME_NOT_FOUND | NtStatus::OBJECT_PATH_NOT_FOUND,
+                    )) => {
+                        return Err(WorkspaceError::OtherFiles(
+                            self.target.nodes[node],
+                            self.target.shares[share].name.clone(),
+                        ));
+                    }
+                    listed => listed?,
+                };
+            }
+        }
+        Ok(self
+            .topology(Workspace::connect(&self.target, 0, 0).await?.probe(&self.directory).await?))
+    }
+
+    /// Creates the directory of the campaign.
+    ///
+    /// # Errors
+    /// The server refuses, or cannot be reached.
+    pub async fn create_directory(&self) -> Result<(), WorkspaceError> {
+        self.persist(Chore::Create, &self.directory, 0).await
+    }
+
+    /// Removes the directory of the campaign with everything in it.
+    ///
+    /// # Errors
+    /// The server refuses, or cannot be reached.
+    pub async fn remove_directory(&self) -> Result<(), WorkspaceError> {
+        self.persist(Chore::Remove, &self.directory, 0).await
+    }
+
+    /// Plays a history in a new directory, and removes that.
+    ///
+    /// # Errors
+    /// The directory cannot be created.
+    pub async fn play(&self, history: &History) -> Result<Outcome, WorkspaceError> {
+        let number = self.histories_begun.fetch_add(1, Ordering::Relaxed);
+        let directory = format!("{}\\{number}", self.directory);
+        self.persist(Chore::Create, &directory, number).await?;
+        let outcome = play(history, &self.target, &directory, &self.tolerances).await;
+        // The server may keep opens that their clients cannot reclaim. The directory then goes with that of the campaign.
+        let _ = self.attempt(Chore::Remove, &directory, number).await;
+        Ok(outcome)
+    }
+
+    /// The shortest violation that is found in `attempts` further histories.
+    pub async fn shrink(&self, violation: Violation, attempts: usize) -> Violation {
+        let play = |history| async move {
+            match self.play(&history).await {
+                Ok(Outcome { verdict: Verdict::Violated(violation), .. }) => Some(violation),
+                // The longer history stays.
+                Ok(_) | Err(_) => None,
+            }
+        };
+        shrink(violation, attempts, play).await
+    }
+
+    async fn attempt(&self, chore: Chore, path: &str, node: usize) -> Result<(), WorkspaceError> {
+        let workspace = Workspace::connect(&self.target, node, 0).await?;
+        match chore {
+            Chore::Create => workspace.create_directory(path).await,
+            Chore::Remove => workspace.remove_tree(path).await,
+        }
+    }
+
+    /// Does a chore through the node `first_node`. It tries the others too if nodes may fail, or if opens must time out.
+    async fn persist(
+        &self,
+        chore: Chore,
+        path: &str,
+        first_node: usize,
+    ) -> Result<(), WorkspaceError> {
+        let deadline =
+            Instant::now() + self.target.limits.handle_timeout() + self.target.limits.response;
+        let mut node = first_node;
+        loop {
+            let error = match self.attempt(chore, path, node).await {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            };
+            let done_by_earlier_attempt = match chore {
+                Chore::Create => NtStatus::OBJECT_NAME_COLLISION,
+                Chore::Remove => NtStatus::OBJECT_NAME_NOT_FOUND,
+            };
+            if node != first_node
+                && matches!(&error, WorkspaceError::Refused(at, status) if at == path && *status == done_by_earlier_attempt)
+            {
+                return Ok(());
+            }
+            let is_in_use = matches!((chore, &error), (Chore::Remove, WorkspaceError::Refused(..)));
+            if !(self.tolerances.failures || is_in_use) || Instant::now() > deadline {
+                return Err(error);
+            }
+            node += 1;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}

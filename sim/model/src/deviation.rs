@@ -1,0 +1,133 @@
+//! Known departures of servers from the specification. The model tolerates one only if it is named.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+macro_rules! deviations {
+    ($($variant:ident, $name:literal, $section:literal, $behaviour:literal;)*) => {
+        /// A departure from the specification.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+        pub enum Deviation {
+            $(#[doc = $behaviour] $variant,)*
+        }
+
+        impl Deviation {
+            pub const ALL: &[Deviation] = &[$(Deviation::$variant),*];
+
+            pub fn name(self) -> &'static str {
+                match self { $(Deviation::$variant => $name,)* }
+            }
+
+            /// The section that demands something else.
+            pub fn section(self) -> &'static str {
+                match self { $(Deviation::$variant => $section,)* }
+            }
+
+            /// What a server with this deviation does.
+            pub fn behaviour(self) -> &'static str {
+                match self { $(Deviation::$variant => $behaviour,)* }
+            }
+        }
+    };
+}
+
+deviations! {
+    ErrorOrder, "error-order", "[MS-FSA] 2.1.5",
+        "A request that must fail for several reasons gets the status of any of them, and may break no lease first.";
+    MinimalBreaks, "minimal-breaks", "[MS-FSA] 2.1.4.12",
+        "Only handles that are in the way are broken, and none if the request must fail anyway.";
+    ReplaceOpenFile, "replace-open-file", "[MS-FSA] 2.1.5.15.12",
+        "A rename replaces an open file if all its opens share deletion. They keep the old file. If an open prevents it, the status is SHARING_VIOLATION.";
+    OpenStreamPinsFile, "open-stream-pins-file", "[MS-FSA] 2.1.5.15.12",
+        "A file is not renamed or replaced while one of its named streams is open.";
+    SupersedeAsOverwrite, "supersede-as-overwrite", "[MS-FSA] 2.1.5.1.2",
+        "Superseding a file needs other opens to share writing, not deletion.";
+    EpochBeforeBreak, "epoch-before-break", "[MS-SMB2] 3.3.5.9.11",
+        "During a lease break, a CREATE returns the epoch before the break.";
+    RenameToOwnName, "rename-to-own-name", "[MS-FSA] 2.1.5.15.12",
+        "A rename to the name that the open already has succeeds without any check.";
+    DeletePendingStatus, "delete-pending-status", "[MS-FSA] 2.1.5.15.12",
+        "A rename, link or open that a pending deletion prevents gets DELETE_PENDING instead of another error.";
+    BreakAtDeleteOnClose, "break-at-delete-on-close", "[MS-FSA] 2.1.5.5",
+        "Cached handles of a file that is to be deleted are broken, also after a close with delete-on-close.";
+    NameCollision, "name-collision", "[MS-FSA] 2.1.5.15.12",
+        "A rename gets OBJECT_NAME_COLLISION for a directory over a directory, and for another name of its file unless it replaces.";
+    DoomedFullDirectory, "doomed-full-directory", "[MS-FSA] 2.1.5.5",
+        "Delete-on-close marks a directory that is not empty if its open ends without a CLOSE. The last close removes the mark.";
+    ReplacedNameKeepsCase, "replaced-name-keeps-case", "[MS-FSA] 2.1.5.15.12",
+        "A rename that replaces a name keeps the case of that name.";
+    WeakerCaching, "weaker-caching", "[MS-FSA] 2.1.5.18",
+        "A CREATE gets a weaker lease or oplock than it could have.";
+    RenameOfDeletedName, "rename-of-deleted-name", "[MS-FSA] 2.1.5.15.12",
+        "A name that is to be deleted can be renamed or linked.";
+    DestinationNotOpened, "destination-not-opened", "[MS-FSA] 2.1.5.15.12",
+        "Renames and links ignore the share modes of their destination directory.";
+    LeaseLostToLocks, "lease-lost-to-locks", "[MS-SMB2] 3.3.5.9.12",
+        "A reconnected open of a file with byte-range locks has lost its lease, unless that has WRITE.";
+    EarlyChanges, "early-changes", "[MS-FSA] 2.1.5.11",
+        "The first CHANGE_NOTIFY of an open may report changes from shortly before it.";
+    DeletionRace, "deletion-race", "[MS-FSA] 2.1.5.15.3",
+        "Deleting a directory succeeds although a name is added to it at the same moment. The directory then stays.";
+}
+
+impl Deviation {
+    /// Holdfast's deviations. docs/guarantees.md has their reasons.
+    pub const OF_HOLDFAST: &[Deviation] = &[
+        Deviation::ErrorOrder,
+        Deviation::MinimalBreaks,
+        Deviation::ReplaceOpenFile,
+        Deviation::OpenStreamPinsFile,
+        Deviation::SupersedeAsOverwrite,
+        Deviation::EpochBeforeBreak,
+        Deviation::RenameToOwnName,
+        Deviation::DeletePendingStatus,
+        Deviation::BreakAtDeleteOnClose,
+        Deviation::NameCollision,
+        Deviation::DoomedFullDirectory,
+        Deviation::ReplacedNameKeepsCase,
+        Deviation::LeaseLostToLocks,
+        Deviation::EarlyChanges,
+        Deviation::DeletionRace,
+    ];
+}
+
+impl fmt::Display for Deviation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// A name that no [`Deviation`] has.
+#[derive(Debug, thiserror::Error)]
+#[error("no deviation has this name")]
+pub struct UnknownDeviation;
+
+impl FromStr for Deviation {
+    type Err = UnknownDeviation;
+
+    fn from_str(name: &str) -> Result<Deviation, UnknownDeviation> {
+        Deviation::ALL.iter().copied().find(|known| known.name() == name).ok_or(UnknownDeviation)
+    }
+}
+
+/// What the model tolerates beyond the specification.
+#[derive(Clone, Debug, Default)]
+pub struct Tolerances {
+    pub deviations: BTreeSet<Deviation>,
+    /// The server is known to have its deviations, so that it must also replace open files, for example.
+    pub deviations_are_certain: bool,
+    /// Nodes and connections may fail during the history.
+    pub failures: bool,
+}
+
+impl Tolerances {
+    /// For a Holdfast cluster in which nothing fails.
+    pub fn of_holdfast() -> Tolerances {
+        Tolerances {
+            deviations: Deviation::OF_HOLDFAST.iter().copied().collect(),
+            deviations_are_certain: true,
+            failures: false,
+        }
+    }
+}

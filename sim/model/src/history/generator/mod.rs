@@ -1,0 +1,263 @@
+//! Draws histories. The generator follows the model, so that most commands find what they need.
+
+mod commands;
+
+use std::time::Duration;
+
+use super::clients::Handle;
+use super::{Clients, Command, HandleState, History, Pace, Step};
+use crate::deviation::Tolerances;
+use crate::event::{Event, RequestId};
+use crate::model::Model;
+use crate::operation::{ClientId, HandleId, HandleOperation, Operation};
+use commands::Profile;
+use fastrand::Rng;
+
+/// Requests that overlap at most.
+const BURST_MAX: usize = 4;
+/// Requests that wait at most. The search grows with the factorial of those that one acknowledgement wakes.
+const WAITING_MAX: usize = 4;
+/// What a history consists of.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// Each request is sent when the server has settled.
+    Stepwise,
+    /// Requests overlap.
+    Concurrent,
+}
+
+impl Mode {
+    /// Stepwise and concurrent in turn.
+    pub fn of_seed(seed: u64) -> Mode {
+        if seed.is_multiple_of(2) { Mode::Stepwise } else { Mode::Concurrent }
+    }
+}
+
+/// What a server offers. Histories leave out the rest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Features {
+    pub oplocks: bool,
+    pub leases: bool,
+    pub directory_leases: bool,
+    pub durable_handles: bool,
+    pub streams: bool,
+    pub hard_links: bool,
+    pub zero_data: bool,
+}
+
+impl Features {
+    pub const ALL: Features = Features {
+        oplocks: true,
+        leases: true,
+        directory_leases: true,
+        durable_handles: true,
+        streams: true,
+        hard_links: true,
+        zero_data: true,
+    };
+}
+
+/// The server for which a history is drawn.
+#[derive(Clone, Debug)]
+pub struct Topology {
+    pub nodes: u8,
+    /// For each share, whether it is continuously available. All have the same directory.
+    pub shares: Vec<bool>,
+    pub features: Features,
+}
+
+struct Generator<'a> {
+    random: Rng,
+    topology: &'a Topology,
+    profile: Profile,
+    /// The share of each client.
+    shares: Vec<u8>,
+    model: Model,
+    clients: Clients,
+    steps: Vec<Step>,
+    next_handle: u16,
+}
+
+/// The history of a seed. Equal arguments give equal histories.
+pub fn generate(seed: u64, mode: Mode, topology: &Topology) -> History {
+    let mut random = Rng::with_seed(seed);
+    let profile = Profile::draw(&mut random, topology);
+    let share_count = topology.shares.len() as u8;
+    let usual_share = random.u8(..share_count);
+    let is_mixed = random.u8(..4) == 0;
+    let shares = (0..random.u8(2..=5))
+        .map(|_| if is_mixed { random.u8(..share_count) } else { usual_share })
+        .collect();
+    let block_size = if random.u8(..4) == 0 { 1024 } else { 1 };
+    let mut generator = Generator {
+        random,
+        topology,
+        profile,
+        shares,
+        model: Model::default(),
+        clients: Clients::default(),
+        steps: Vec::new(),
+        next_handle: 1,
+    };
+    for client in 0..generator.shares.len() as u8 {
+        generator.log_on(ClientId(client));
+    }
+    match mode {
+        Mode::Stepwise => generator.work(0),
+        Mode::Concurrent => generator.work(60),
+    }
+    History { block_size, steps: generator.steps }
+}
+
+impl Generator<'_> {
+    fn percent(&mut self, percent: u8) -> bool {
+        self.random.u8(..100) < percent
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.random.usize(..items.len())].clone()
+    }
+
+    fn new_handle(&mut self) -> HandleId {
+        self.next_handle += 1;
+        HandleId(self.next_handle - 1)
+    }
+
+    fn work(&mut self, overlap_percent: u8) {
+        let length = self.random.usize(30..120);
+        let mut burst = 0;
+        // Attempts fail if the profile allows nothing that makes sense now.
+        for _ in 0..length * 20 {
+            if self.steps.len() >= length {
+                break;
+            }
+            if self.percent(self.profile.pause_percent) {
+                // Servers have timers of some ten milliseconds, and races take microseconds.
+                let micros = if burst > 0 {
+                    self.random.u64(50..3_000)
+                } else {
+                    self.random.u64(10..150) * 1_000
+                };
+                self.steps.push(Step::Pause(Duration::from_micros(micros)));
+            }
+            if self.return_to_server() {
+                burst = 0;
+                continue;
+            }
+            let Some((client, command)) = self
+                .reaction()
+                .or_else(|| self.any_command())
+                .filter(|(_, command)| self.has_room_for(command))
+            else {
+                continue;
+            };
+            // A listing is no snapshot of its directory ([MS-FSA] 2.1.5.6.3).
+            let is_listing = matches!(
+                command,
+                Command::OnHandle(_, HandleOperation::List | HandleOperation::ListStreams)
+            );
+            if is_listing && burst > 0 {
+                continue;
+            }
+            let overlaps = !is_listing && burst + 1 < BURST_MAX && self.percent(overlap_percent);
+            if self.act(client, command, if overlaps { Pace::Overlap } else { Pace::Settle }) {
+                burst = if overlaps { burst + 1 } else { 0 };
+            }
+        }
+    }
+
+    /// False if the command could make one waiting request too many.
+    fn has_room_for(&self, command: &Command) -> bool {
+        let ends_waits = matches!(
+            command,
+            Command::Acknowledge { .. }
+                | Command::Cancel(_)
+                | Command::Drop
+                | Command::Reclaim(_)
+                | Command::OnHandle(_, HandleOperation::Close | HandleOperation::Unlock(_))
+        );
+        ends_waits || self.clients.requests.len() < WAITING_MAX
+    }
+
+    /// Perhaps logs a client on that is away.
+    fn return_to_server(&mut self) -> bool {
+        let client = ClientId(self.random.u8(..self.shares.len() as u8));
+        let returns = !self.clients.connected.contains(&client) && self.percent(60);
+        if returns {
+            self.log_on(client);
+        }
+        returns
+    }
+
+    /// Perhaps what a client does about a break, or about an open that it has lost.
+    fn reaction(&mut self) -> Option<(ClientId, Command)> {
+        let needs_reaction = |(id, handle): &(&HandleId, &Handle)| {
+            self.clients.connected.contains(&handle.client)
+                && match handle.state {
+                    HandleState::Open => self.clients.is_breaking(**id),
+                    HandleState::Unanswered | HandleState::Disconnected => true,
+                    HandleState::Opening => false,
+                }
+        };
+        let handles = self.clients.handles.iter().filter(needs_reaction);
+        let handles: Vec<_> =
+            handles.map(|(id, handle)| (*id, handle.client, handle.state)).collect();
+        if handles.is_empty() || !self.percent(self.profile.prompt_percent) {
+            return None;
+        }
+        let (handle, client, state) = self.pick(&handles);
+        let command = match state {
+            HandleState::Open if self.percent(25) => {
+                Command::OnHandle(handle, HandleOperation::Close)
+            }
+            HandleState::Open => Command::Acknowledge { handle, give_up: self.percent(15) },
+            _ => Command::Reclaim(handle),
+        };
+        Some((client, command))
+    }
+
+    fn log_on(&mut self, client: ClientId) {
+        let node = match self.percent(self.profile.home_node_percent) {
+            true => self.profile.home_node,
+            false => self.random.u8(..self.topology.nodes),
+        };
+        let share = self.shares[usize::from(client.0)];
+        self.act(client, Command::LogOn { node, share }, Pace::Settle);
+    }
+
+    /// Appends a step and predicts what it causes. False if it makes no sense now.
+    fn act(&mut self, client: ClientId, command: Command, pace: Pace) -> bool {
+        match &command {
+            Command::LogOn { share, .. } => {
+                let continuously_available = self.topology.shares[usize::from(*share)];
+                self.submit(client, Operation::LogOn { continuously_available });
+            }
+            Command::Drop => {
+                self.clients.observe(&Event::Disconnected(client));
+                self.model.disconnect(client);
+            }
+            Command::Cancel(handle) => {
+                self.clients.requests_for(*handle).for_each(|(id, _)| self.model.cancel(id));
+            }
+            _ => match self.clients.operation(client, &command, &self.model) {
+                Some(operation) => self.submit(client, operation),
+                None => return false,
+            },
+        }
+        let tolerances = Tolerances::of_holdfast();
+        while let Some(outcomes) = self.model.due_step(&tolerances) {
+            self.model = self.pick(&outcomes);
+        }
+        for (client, message) in self.model.take_outbox() {
+            self.clients.observe(&Event::Received(client, message));
+        }
+        self.steps.push(Step::Act(client, command, pace));
+        true
+    }
+
+    fn submit(&mut self, client: ClientId, operation: Operation) {
+        let id = RequestId(self.steps.len() as u32);
+        self.clients.observe(&Event::Sent(client, id, operation.clone()));
+        self.model.submit(client, id, operation);
+    }
+}

@@ -1,0 +1,66 @@
+//! A history: a script for the clients of one server.
+//!
+//! A script does not depend on the server's answers. A command that makes no sense when its turn comes is skipped, for
+//! example one on a handle whose CREATE has failed. Any part of a history is therefore a history.
+
+mod clients;
+mod dialogue;
+mod generator;
+mod parser;
+
+use std::time::Duration;
+
+use crate::operation::{ClientId, HandleId, HandleOperation, OpenRequest};
+use crate::path::Path;
+pub use clients::{Clients, HandleState};
+pub use generator::{Features, Mode, Topology, generate};
+pub(crate) use parser::BLOCKS_MAX;
+pub use parser::SyntaxError;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct History {
+    /// Bytes of a block.
+    pub block_size: u32,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Step {
+    Pause(Duration),
+    Act(ClientId, Command, Pace),
+}
+
+/// When the step after a command begins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pace {
+    /// When the server has sent everything that it owes. Requests may still be waiting for other clients.
+    Settle,
+    /// At once.
+    Overlap,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Command {
+    /// Nodes and shares are counted from 0, modulo their number. An existing connection is left without notice.
+    LogOn {
+        node: u8,
+        share: u8,
+    },
+    LogOff,
+    DisconnectTree,
+    /// Closes the connection.
+    Drop,
+    Echo,
+    Open(HandleId, OpenRequest),
+    /// Reconnects a durable open, or replays its CREATE if that was not answered.
+    Reclaim(HandleId),
+    Stat(HandleId, Path),
+    /// Acknowledges the break of the open's lease, with the state that the server has named or with none.
+    Acknowledge {
+        handle: HandleId,
+        give_up: bool,
+    },
+    /// Cancels the requests for this open.
+    Cancel(HandleId),
+    OnHandle(HandleId, HandleOperation),
+}

@@ -1,0 +1,205 @@
+//! Reads a history from its dialogue. Everything after `#` is a comment, so the server's messages are ignored.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use holdfast_proto::types::{AccessMask, CreateDisposition, LeaseState, ShareAccess};
+
+use super::dialogue::{ACCESS, CACHING, DISPOSITIONS, Letters, SHARE};
+use super::{Command, History, Pace, Step};
+use crate::operation::{
+    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, LockRequest,
+    OpenRequest, Range,
+};
+
+/// Bytes of a block at most. A request then needs one credit.
+const BLOCK_SIZE_MAX: u32 = 4096;
+/// Blocks of a file at most.
+pub(crate) const BLOCKS_MAX: u16 = 16;
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// A line that is no step of a history.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is no step of a history; write it as a violation's dialogue does")]
+pub struct SyntaxError {
+    pub line: usize,
+}
+
+impl FromStr for History {
+    type Err = SyntaxError;
+
+    fn from_str(text: &str) -> Result<History, SyntaxError> {
+        let mut history = History { block_size: 1, steps: Vec::new() };
+        for (index, line) in text.lines().enumerate() {
+            let code = line.split('#').next().unwrap_or_default();
+            let mut words = Words(code.split_whitespace().collect());
+            let is_valid = words.0.is_empty() || add_line(&mut history, &mut words).is_some();
+            if !is_valid || !words.0.is_empty() {
+                return Err(SyntaxError { line: index + 1 });
+            }
+        }
+        Ok(history)
+    }
+}
+
+/// The words of a line that have not been read.
+struct Words<'a>(Vec<&'a str>);
+
+impl<'a> Words<'a> {
+    fn next(&mut self) -> Option<&'a str> {
+        (!self.0.is_empty()).then(|| self.0.remove(0))
+    }
+
+    fn parse<T: FromStr>(&mut self) -> Option<T> {
+        self.next()?.parse().ok()
+    }
+
+    fn flag(&mut self, flag: &str) -> bool {
+        self.0.iter().position(|word| *word == flag).map(|index| self.0.remove(index)).is_some()
+    }
+
+    /// The value of `name=value`. A word with an invalid value stays unread.
+    fn setting<T>(&mut self, name: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let value = |word: &&str| parse(word.strip_prefix(name)?.strip_prefix('=')?);
+        let index = self.0.iter().position(|word| value(word).is_some())?;
+        value(&self.0.remove(index))
+    }
+
+    fn number<T: FromStr>(&mut self, name: &str) -> Option<T> {
+        self.setting(name, |value| value.parse().ok())
+    }
+
+    fn letters(&mut self, name: &str, letters: Letters) -> Option<u32> {
+        self.setting(name, |value| bits(value, letters))
+    }
+
+    /// A state that a client may ask for. Any other stays unread.
+    fn caching(&mut self, name: &str) -> Option<LeaseState> {
+        let state = |value: &str| bits(value, CACHING).map(LeaseState);
+        self.setting(name, |value| state(value).filter(|state| state.contains(LeaseState::READ)))
+    }
+
+    fn range(&mut self) -> Option<Range> {
+        let (start, end) = self.next()?.split_once("..")?;
+        let offset: u16 = start.parse().ok()?;
+        let end: u16 = end.parse().ok()?;
+        (offset < end && end <= BLOCKS_MAX).then(|| Range { offset, length: end - offset })
+    }
+}
+
+fn bits(value: &str, letters: Letters) -> Option<u32> {
+    let bit = |wanted| letters.iter().find(|(letter, _)| *letter == wanted).map(|(_, bit)| *bit);
+    if value == "-" {
+        Some(0)
+    } else {
+        value.chars().try_fold(0, |bits, letter| Some(bits | bit(letter)?))
+    }
+}
+
+fn add_line(history: &mut History, words: &mut Words<'_>) -> Option<()> {
+    match words.next()? {
+        "block-size" => {
+            history.block_size =
+                words.parse().filter(|size| (1..=BLOCK_SIZE_MAX).contains(size))?;
+        }
+        "pause" => {
+            let pause = Duration::from_micros(words.next()?.strip_suffix("us")?.parse().ok()?);
+            history.steps.push(Step::Pause(Some(pause).filter(|pause| *pause <= PAUSE_MAX)?));
+        }
+        client => {
+            let client = ClientId(client.strip_prefix('c')?.parse().ok()?);
+            let pace = if words.flag("&") { Pace::Overlap } else { Pace::Settle };
+            history.steps.push(Step::Act(client, command(words)?, pace));
+        }
+    }
+    Some(())
+}
+
+fn command(words: &mut Words<'_>) -> Option<Command> {
+    let handle = match words.next()? {
+        "logon" => {
+            return Some(Command::LogOn {
+                node: words.number("node")?,
+                share: words.number("share")?,
+            });
+        }
+        "logoff" => return Some(Command::LogOff),
+        "disconnect-tree" => return Some(Command::DisconnectTree),
+        "drop" => return Some(Command::Drop),
+        "echo" => return Some(Command::Echo),
+        handle => HandleId(handle.strip_prefix('h')?.parse().ok()?),
+    };
+    let verb = words.next()?;
+    if let Some((_, disposition)) = DISPOSITIONS.iter().find(|(word, _)| *word == verb) {
+        return Some(Command::Open(handle, open_request(*disposition, words)?));
+    }
+    Some(match verb {
+        "reclaim" => Command::Reclaim(handle),
+        "stat" => Command::Stat(handle, words.parse()?),
+        "acknowledge" => Command::Acknowledge { handle, give_up: words.flag("none") },
+        "cancel" => Command::Cancel(handle),
+        _ => Command::OnHandle(handle, handle_operation(verb, words)?),
+    })
+}
+
+fn open_request(disposition: CreateDisposition, words: &mut Words<'_>) -> Option<OpenRequest> {
+    let path = words.parse()?;
+    let caching = if let Some(state) = words.caching("lease") {
+        let key = LeaseNumber(words.number("key")?);
+        Caching::Lease { key, state, parent: words.number("parent").map(LeaseNumber) }
+    } else {
+        match words.caching("oplock") {
+            Some(LeaseState::RH) => return None,
+            state => state.map_or(Caching::None, Caching::Oplock),
+        }
+    };
+    let durability = match (words.flag("persistent"), words.flag("durable")) {
+        (true, _) => Durability::Persistent,
+        (false, true) => Durability::Durable,
+        (false, false) => Durability::Volatile,
+    };
+    let request = OpenRequest {
+        path,
+        kind: if words.flag("directory") { FileKind::Directory } else { FileKind::File },
+        disposition,
+        access: AccessMask(words.letters("access", ACCESS)?),
+        share: ShareAccess(words.letters("share", SHARE)?),
+        caching,
+        durability,
+        delete_on_close: words.flag("delete-on-close"),
+    };
+    // The model has no rules for invalid parameters, and its directory must stay.
+    let may_delete = request.access.contains(AccessMask::DELETE);
+    let is_invalid = request.kind == FileKind::Directory
+        && (disposition.overwrites() || request.path.stream.is_some())
+        || request.delete_on_close && !may_delete
+        || request.path.names.is_empty() && may_delete;
+    (!is_invalid).then_some(request)
+}
+
+fn handle_operation(verb: &str, words: &mut Words<'_>) -> Option<HandleOperation> {
+    Some(match verb {
+        "close" => HandleOperation::Close,
+        "read" => HandleOperation::Read(words.range()?),
+        "write" => HandleOperation::Write(words.range()?, words.parse()?),
+        "zero" => HandleOperation::Zero(words.range()?),
+        "resize" => HandleOperation::Resize(words.parse().filter(|size| *size <= BLOCKS_MAX)?),
+        "flush" => HandleOperation::Flush,
+        "lock" => HandleOperation::Lock(LockRequest {
+            range: words.range()?,
+            exclusive: !words.flag("shared"),
+            wait: words.flag("wait"),
+        }),
+        "unlock" => HandleOperation::Unlock(words.range()?),
+        "rename" => HandleOperation::Rename { to: words.parse()?, replace: words.flag("replace") },
+        "link" => HandleOperation::Link(words.parse()?),
+        "delete" => HandleOperation::SetDeletePending(true),
+        "undelete" => HandleOperation::SetDeletePending(false),
+        "touch" => HandleOperation::Touch(words.parse()?),
+        "query" => HandleOperation::Query,
+        "streams" => HandleOperation::ListStreams,
+        "list" => HandleOperation::List,
+        "watch" => HandleOperation::Watch { tree: words.flag("tree") },
+        _ => return None,
+    })
+}

@@ -1,0 +1,73 @@
+//! The end of an open ([MS-FSA] 2.1.5.5).
+
+use holdfast_proto::types::LeaseState;
+
+use super::step::{Attempt, Interruption, Step};
+use super::tree::{LastClose, Link, LinkId, StreamId};
+
+use crate::deviation::Deviation;
+use crate::event::Reply;
+use crate::operation::HandleId;
+
+impl Step<'_> {
+    /// Closes an open without a request of its client.
+    pub fn force_close(&mut self, handle: HandleId) {
+        let open = self.opens[&handle].clone();
+        if open.delete_on_close
+            && self.has_entries(open.stream)
+            && self.deviates(Deviation::DoomedFullDirectory)
+        {
+            self.mark_deleted(&open, true);
+        }
+        self.close(handle);
+    }
+
+    pub fn close(&mut self, handle: HandleId) {
+        let open = self.opens.remove(&handle).expect("the caller has checked the handle");
+        if let Some(lease) = open.lease
+            && self.opens.values().all(|other| other.lease != open.lease)
+        {
+            self.leases.remove(&lease);
+        }
+        self.tree.stream_mut(open.stream).locks.retain(|lock| lock.owner != handle);
+        let outdated = self.leases.iter().filter(|(_, lease)| lease.outdated_by.contains(&handle));
+        for lease in outdated.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.limit_lease(lease, LeaseState::NONE);
+        }
+        if open.delete_on_close && !self.has_entries(open.stream) {
+            self.mark_deleted(&open, true);
+        }
+        if self.tree.streams[&open.stream].delete_pending
+            && self.opens.values().all(|other| other.stream != open.stream)
+        {
+            self.tree.streams.remove(&open.stream);
+        }
+        if self.tree.links[&open.link].delete_pending
+            && self.opens.values().all(|other| other.link != open.link)
+        {
+            self.tree.link_mut(open.link).last_close =
+                Some(LastClose { handle, parent_lease: open.parent_lease });
+        }
+    }
+
+    /// Removes a name after its last close. Other requests may come between the phases of a close.
+    pub fn unlink(&mut self, id: LinkId) {
+        let link = self.tree.links[&id];
+        if self.has_entries(StreamId::main(link.file)) {
+            *self.tree.link_mut(id) = Link { delete_pending: false, last_close: None, ..link };
+        } else {
+            self.report_removed(id, link.last_close.and_then(|close| close.parent_lease));
+            self.tree.remove_link(id);
+        }
+    }
+
+    /// The response to a CLOSE, once the name that it deletes is gone.
+    pub fn complete_close(&self, handle: HandleId) -> Attempt<Reply> {
+        let is_unlinking = self
+            .tree
+            .links
+            .values()
+            .any(|link| link.last_close.is_some_and(|close| close.handle == handle));
+        if is_unlinking { Err(Interruption::Waits) } else { Ok(Reply::SUCCESS) }
+    }
+}

@@ -1,0 +1,256 @@
+//! CREATE ([MS-FSA] 2.1.5.1, [MS-SMB2] 3.3.5.9).
+
+use std::sync::Arc;
+
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::{AccessMask, CreateAction, CreateDisposition, LeaseState, ShareAccess};
+
+use super::Open;
+use super::leases::Wait;
+use super::share_modes::ShareMode;
+use super::step::{Attempt, Interruption, Step, refuse};
+use super::tree::{FileId, LinkId, Stream, StreamId};
+use crate::deviation::Deviation;
+use crate::event::{Grant, Reply, RequestId, Value};
+use crate::operation::{
+    Caching, ClientId, Durability, FileKind, HandleId, LeaseId, OpenRequest, Operation,
+};
+use crate::path::{Path, fold};
+
+/// A CREATE that is being served.
+struct Creation<'r> {
+    id: RequestId,
+    request: &'r OpenRequest,
+    lease: Option<LeaseId>,
+    parent_lease: Option<LeaseId>,
+}
+
+impl Step<'_> {
+    pub fn create(
+        &mut self,
+        id: RequestId,
+        client: ClientId,
+        handle: HandleId,
+        request: &OpenRequest,
+    ) -> Attempt<Reply> {
+        let lease = self.usable_lease(request.lease_id(client, handle), &request.path)?;
+        let parent_lease = match request.caching {
+            Caching::Lease { parent, .. } => parent.map(|key| LeaseId::Key(client, key)),
+            Caching::None | Caching::Oplock(_) => None,
+        };
+        let creation = Creation { id, request, lease, parent_lease };
+        let parent = self.parent_of(&request.path)?;
+        let (link, action) = match self.tree.resolve(&request.path.names) {
+            Some(link) => (link, self.open_existing(&creation, link)?),
+            None => (self.create_file(&creation, parent)?, CreateAction::Created),
+        };
+        let file = self.tree.links[&link].file;
+        let open = Open {
+            client,
+            link,
+            stream: StreamId { file, name: request.path.stream.map(fold) },
+            access: request.access,
+            share: request.share,
+            delete_on_close: request.delete_on_close,
+            lease: None,
+            awaited_lease: None,
+            parent_lease,
+            durability: Durability::Volatile,
+            is_connected: true,
+            action,
+            watch: None,
+            has_unwatched_changes: false,
+        };
+        self.opens.insert(handle, open);
+        let is_overwritten = matches!(action, CreateAction::Overwritten | CreateAction::Superseded);
+        if is_overwritten {
+            self.note_modification(handle);
+        }
+        match lease {
+            // [MS-SMB2] 3.3.5.9 acquires the lease after the open. Others may write to the emptied file in between.
+            Some(lease) if is_overwritten && self.may() => {
+                self.open_mut(handle).awaited_lease = Some(lease)
+            }
+            Some(lease) => self.grant_caching(handle, lease, request),
+            None => {}
+        }
+        self.grant_durability(handle, request);
+        Err(Interruption::Performed(handle))
+    }
+
+    /// A compound of CREATE, QUERY_INFO and CLOSE. Other requests may come between its parts.
+    pub fn stat(
+        &mut self,
+        id: RequestId,
+        client: ClientId,
+        handle: HandleId,
+        path: &Path,
+    ) -> Attempt<Reply> {
+        let kind =
+            self.tree.stream_at(path).map_or(FileKind::File, |stream| self.tree.kind(stream));
+        self.create(id, client, handle, &OpenRequest::plain(path.clone(), kind, AccessMask::NONE))
+    }
+
+    /// The response to a CREATE that has made or reconnected an open. Other requests may have come in between.
+    pub fn complete_create(&mut self, handle: HandleId, operation: &Operation) -> Attempt<Reply> {
+        let Some(open) = self.opens.get(&handle).cloned() else {
+            return refuse(NtStatus::FILE_CLOSED);
+        };
+        if let (Some(lease), Operation::Open(_, request) | Operation::Replay(_, request)) =
+            (open.awaited_lease, operation)
+        {
+            self.open_mut(handle).awaited_lease = None;
+            if self.leases.get(&lease).is_none_or(|known| known.stream == open.stream) {
+                self.grant_caching(handle, lease, request);
+                self.grant_durability(handle, request);
+            }
+            return Err(Interruption::Waits);
+        }
+        if matches!(operation, Operation::Stat(..)) {
+            let info = self.query(handle);
+            self.close(handle);
+            return Ok(info);
+        }
+        let is_reconnect = matches!(operation, Operation::Reconnect(..));
+        Ok(Reply::Opened(Grant {
+            action: if is_reconnect { Value::Any } else { Value::Is(open.action) },
+            size: self.size_of(open.stream),
+            caching: self.describe_caching(open.lease),
+            durability: if is_reconnect { Value::Any } else { Value::Is(open.durability) },
+        }))
+    }
+
+    /// A lease key belongs to one file, unless that is to be deleted ([MS-SMB2] 3.3.5.9.11).
+    fn usable_lease(&mut self, id: Option<LeaseId>, path: &Path) -> Attempt<Option<LeaseId>> {
+        let Some(lease) = id.and_then(|id| self.leases.get(&id)).cloned() else { return Ok(id) };
+        let link = self.tree.resolve(&path.names);
+        if self.tree.stream_at(path) == Some(lease.stream) {
+            // The server compares names, and the file may have several.
+            let other_names = self.opens_where(|open| open.lease == id && Some(open.link) != link);
+            let is_refused = !other_names.is_empty() && self.may();
+            self.refuse_if(is_refused, NtStatus::INVALID_PARAMETER)?;
+            return Ok(id);
+        }
+        let is_refused = !lease.file_delete_on_close || self.may();
+        self.refuse_if(is_refused, NtStatus::INVALID_PARAMETER)?;
+        Ok(None)
+    }
+
+    /// [MS-FSA] 2.1.5.1.1.
+    fn create_file(&mut self, creation: &Creation<'_>, parent: FileId) -> Attempt<LinkId> {
+        let request = creation.request;
+        let Some(name) = request.path.names.last().filter(|_| request.disposition.creates()) else {
+            return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
+        };
+        let file = FileId(Some(creation.id));
+        let link = LinkId(Some(creation.id));
+        self.tree.add_file(file, request.kind);
+        self.tree.add_link(link, file, Some(parent), *name);
+        if request.path.stream.is_some() {
+            self.add_stream(file, &request.path);
+        }
+        self.report_added(link, creation.parent_lease);
+        Ok(link)
+    }
+
+    fn add_stream(&mut self, file: FileId, path: &Path) {
+        let stream = Stream { name: path.stream, ..Stream::default() };
+        self.tree.streams.insert(StreamId { file, name: path.stream.map(fold) }, stream);
+    }
+
+    /// [MS-FSA] 2.1.5.1.2.
+    fn open_existing(&mut self, creation: &Creation<'_>, link: LinkId) -> Attempt<CreateAction> {
+        let request = creation.request;
+        let file = self.tree.links[&link].file;
+        let stream = StreamId { file, name: request.path.stream.map(fold) };
+        self.refuse_for_absent_client(|open| open.stream.file == file)?;
+        self.refuse_if(self.tree.links[&link].delete_pending, NtStatus::DELETE_PENDING)?;
+        let mode = ShareMode { stream, access: request.access, share: request.share };
+        let Some(delete_pending) = self.tree.streams.get(&stream).map(|it| it.delete_pending)
+        else {
+            if !request.disposition.creates() {
+                return refuse(NtStatus::OBJECT_NAME_NOT_FOUND);
+            }
+            let access = mode.access | AccessMask::WRITE_DATA;
+            let mode = if mode.access.is_empty() && self.may() {
+                mode
+            } else {
+                ShareMode { access, ..mode }
+            };
+            self.check_sharing(mode, creation.lease)?;
+            self.add_stream(file, &request.path);
+            return Ok(CreateAction::Created);
+        };
+        self.refuse_if(delete_pending, NtStatus::DELETE_PENDING)?;
+        let is_exclusive_create = request.disposition == CreateDisposition::CREATE;
+        match (request.kind, self.tree.kind(stream)) {
+            (FileKind::File, FileKind::Directory) => {
+                self.refuse_if(true, NtStatus::FILE_IS_A_DIRECTORY)?;
+            }
+            (FileKind::Directory, FileKind::File) => {
+                self.refuse_if(!is_exclusive_create, NtStatus::NOT_A_DIRECTORY)?;
+            }
+            _ => {}
+        }
+        self.refuse_if(is_exclusive_create, NtStatus::OBJECT_NAME_COLLISION)?;
+        if request.disposition.overwrites() {
+            if !self.opens_instead_of_overwriting(mode) {
+                return self.overwrite(creation, mode);
+            }
+            if let Operation::Open(_, retry) | Operation::Replay(_, retry) =
+                Arc::make_mut(&mut self.request_mut(creation.id).operation)
+            {
+                retry.disposition = CreateDisposition::OPEN;
+            }
+        }
+        if !request.access.is_empty() {
+            self.break_batch_oplock(stream, LeaseState::READ)?;
+            self.check_sharing(mode, creation.lease)?;
+            self.break_leases(stream, creation.lease, LeaseState::RH, Wait::ForWrite)?;
+        }
+        Ok(CreateAction::Opened)
+    }
+
+    /// A note to [MS-SMB2] 3.3.5.9: where an open on a continuously available share excludes writers, a client that does
+    /// not ask for write access may get the file as it is.
+    fn opens_instead_of_overwriting(&mut self, mode: ShareMode) -> bool {
+        let excludes_writers = |open: &Open| {
+            open.stream == mode.stream
+                && !open.share.contains(ShareAccess::WRITE)
+                && self.sessions[&open.client].continuously_available
+        };
+        !mode.access.contains(AccessMask::WRITE_DATA)
+            && self.opens.values().any(excludes_writers)
+            && self.may()
+    }
+
+    fn overwrite(&mut self, creation: &Creation<'_>, mode: ShareMode) -> Attempt<CreateAction> {
+        let stream = mode.stream;
+        let (action, implied_access) = match creation.request.disposition {
+            CreateDisposition::SUPERSEDE if !self.deviates(Deviation::SupersedeAsOverwrite) => {
+                (CreateAction::Superseded, AccessMask::DELETE)
+            }
+            CreateDisposition::SUPERSEDE => (CreateAction::Superseded, AccessMask::WRITE_DATA),
+            _ => (CreateAction::Overwritten, AccessMask::WRITE_DATA),
+        };
+        // Overwriting a file removes its named streams. The specification does not say what becomes of open ones.
+        let is_named_stream =
+            |id: StreamId| stream.name.is_none() && id.file == stream.file && id != stream;
+        let in_use: Vec<StreamId> =
+            self.opens.values().map(|open| open.stream).filter(|id| is_named_stream(*id)).collect();
+        let is_refused = !in_use.is_empty() && self.may();
+        self.refuse_if(is_refused, NtStatus::SHARING_VIOLATION)?;
+        self.break_batch_oplock(stream, LeaseState::NONE)?;
+        self.check_sharing(
+            ShareMode { access: mode.access | implied_access, ..mode },
+            creation.lease,
+        )?;
+        self.break_leases(stream, creation.lease, LeaseState::NONE, Wait::ForWrite)?;
+        self.tree.streams.retain(|id, _| !is_named_stream(*id) || in_use.contains(id));
+        self.tree.stream_mut(stream).blocks.clear();
+        if action == CreateAction::Superseded {
+            self.tree.file_mut(stream.file).creation_time = Value::Any;
+        }
+        Ok(action)
+    }
+}

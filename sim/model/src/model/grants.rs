@@ -1,0 +1,120 @@
+//! The leases, oplocks and durability that a CREATE is granted ([MS-FSA] 2.1.5.18, [MS-SMB2] 3.3.5.9).
+
+use std::collections::BTreeSet;
+
+use holdfast_proto::types::LeaseState;
+
+use super::leases::Lease;
+use super::step::Step;
+use crate::deviation::Deviation;
+use crate::event::{CacheGrant, Value};
+use crate::operation::{Caching, Durability, FileKind, HandleId, LeaseId, OpenRequest};
+
+impl Step<'_> {
+    /// Grants or upgrades the lease or oplock that a new open asks for.
+    pub fn grant_caching(&mut self, handle: HandleId, id: LeaseId, request: &OpenRequest) {
+        let open = self.opens[&handle].clone();
+        let wanted = match (request.caching, self.tree.kind(open.stream)) {
+            (Caching::Oplock(state) | Caching::Lease { state, .. }, FileKind::File) => state,
+            (Caching::Lease { state, .. }, FileKind::Directory) => state.without(LeaseState::WRITE),
+            (Caching::None, _) | (Caching::Oplock(_), FileKind::Directory) => return,
+        };
+        self.open_mut(handle).lease = Some(id);
+        if let Some(lease) = self.leases.get(&id) {
+            let is_upgrade = wanted.contains(lease.state) && wanted != lease.state;
+            if is_upgrade && lease.breaking.is_none() && self.can_cache(handle, id, wanted) {
+                let lease = self.lease_mut(id);
+                lease.state = wanted;
+                lease.epoch += 1;
+                lease.notification = None;
+            }
+        } else {
+            // [MS-SMB2] 3.3.5.9, "Oplock Acquisition": the server gives up WRITE first, then HANDLE.
+            let mut states = vec![wanted, wanted & LeaseState::RH, wanted & LeaseState::READ];
+            states.retain(|state| matches!(id, LeaseId::Key(..)) || *state != LeaseState::RH);
+            states.dedup();
+            let state = states.into_iter().find(|state| self.can_cache(handle, id, *state));
+            let lease = Lease {
+                client: open.client,
+                stream: open.stream,
+                state: state.unwrap_or(LeaseState::NONE),
+                epoch: u16::from(matches!(id, LeaseId::Key(..))),
+                breaking: None,
+                notification: None,
+                file_delete_on_close: false,
+                outdated_by: BTreeSet::new(),
+            };
+            self.leases.insert(id, lease);
+        }
+        self.lease_mut(id).file_delete_on_close |= request.delete_on_close;
+    }
+
+    /// True if the lease of an open can have `state` beside the other opens of its stream.
+    fn can_cache(&mut self, handle: HandleId, id: LeaseId, state: LeaseState) -> bool {
+        if self.deviates(Deviation::WeakerCaching) {
+            return false;
+        }
+        let stream = self.opens[&handle].stream;
+        let is_oplock = |id: &LeaseId| matches!(id, LeaseId::Oplock(_));
+        let mut others = self.other_leases(stream, Some(id));
+        others.retain(|other| !self.leases[other].state.is_empty());
+        if state.contains(LeaseState::WRITE) {
+            // [MS-FSA] 2.1.5.18.1. An open for attributes alone breaks no lease, so it need not prevent one.
+            let strangers =
+                self.opens_where(|open| open.stream == stream && open.lease != Some(id));
+            let touch_no_data = strangers.iter().all(|other| self.opens[other].access.is_empty());
+            return others.is_empty() && (strangers.is_empty() || touch_no_data && self.may());
+        }
+        // [MS-FSA] 2.1.5.18.2: nothing is shared with a writer, and level II oplocks exclude cached handles.
+        let excludes = |other: &LeaseId| {
+            let held = self.leases[other].state;
+            held.contains(LeaseState::WRITE)
+                || is_oplock(other) && state.contains(LeaseState::HANDLE)
+                || is_oplock(&id) && held.contains(LeaseState::HANDLE)
+        };
+        if others.iter().any(excludes) {
+            return false;
+        }
+        // The section refuses a lease during a break, and for locks below the allocation size, which is unknown here.
+        let is_breaking = others.iter().any(|other| self.leases[other].breaking.is_some());
+        let content = &self.tree.streams[&stream];
+        let is_locked = !content.locks.is_empty();
+        let is_data_locked = content.locks.iter().any(|lock| {
+            lock.range.start() < content.blocks.len() && self.opens[&lock.owner].lease != Some(id)
+        });
+        !is_data_locked && !((is_breaking || is_locked) && self.may())
+    }
+
+    /// [MS-SMB2] 3.3.5.9.10. Only an open whose handle is cached, or that is persistent, is durable.
+    pub fn grant_durability(&mut self, handle: HandleId, request: &OpenRequest) {
+        let open = self.opens[&handle].clone();
+        let is_file = self.tree.kind(open.stream) == FileKind::File;
+        // The specification does not say what a persistent open does with an oplock.
+        let is_persistent = request.durability == Durability::Persistent
+            && self.sessions[&open.client].continuously_available
+            && (is_file && !matches!(request.caching, Caching::Oplock(_)) || self.may());
+        let is_durable =
+            request.durability != Durability::Volatile && is_file && self.caches_handle(open.lease);
+        self.open_mut(handle).durability = match (is_persistent, is_durable) {
+            (true, _) => Durability::Persistent,
+            (false, true) => Durability::Durable,
+            (false, false) => Durability::Volatile,
+        };
+    }
+
+    /// The lease or oplock as the response to a CREATE describes it.
+    pub fn describe_caching(&mut self, id: Option<LeaseId>) -> CacheGrant {
+        let Some(id) = id else { return CacheGrant::NONE };
+        let lease = self.leases[&id].clone();
+        if matches!(id, LeaseId::Oplock(_)) {
+            return CacheGrant { state: lease.state, ..CacheGrant::NONE };
+        }
+        let is_breaking = lease.breaking.is_some();
+        let is_early = is_breaking && self.deviates(Deviation::EpochBeforeBreak);
+        CacheGrant {
+            state: lease.state,
+            epoch: Value::Is(lease.epoch - u16::from(is_early)),
+            is_breaking: Value::Is(is_breaking),
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! One ideal server on one ideal file system, after [MS-FSA] 2.1 and [MS-SMB2] 3.3. It knows no nodes, log or caches.
+//!
+//! A request takes effect in one atomic step, at any time between its sending and its response. A request that has to
+//! wait, for example for a lease break, is tried again from its beginning. Where the specification allows several
+//! outcomes, a step has several successors.
+
+mod close;
+mod create;
+mod data;
+mod grants;
+mod leases;
+mod locks;
+mod names;
+mod queries;
+mod sessions;
+mod share_modes;
+mod step;
+mod tree;
+mod watches;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_proto::types::{AccessMask, CreateAction, LeaseState, ShareAccess};
+
+use crate::deviation::Tolerances;
+use crate::event::{Message, RequestId};
+use crate::operation::{ClientId, Durability, HandleId, LeaseId, Operation};
+use leases::Lease;
+use sessions::Session;
+use step::{Outcomes, Step};
+use tree::{LinkId, StreamId, Tree};
+use watches::Watch;
+
+/// The state of the server, with the messages that it has produced and clients have not yet received.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Model {
+    outbox: Vec<(ClientId, Message)>,
+    requests: BTreeMap<RequestId, Request>,
+    sessions: BTreeMap<ClientId, Session>,
+    leases: BTreeMap<LeaseId, Lease>,
+    opens: BTreeMap<HandleId, Open>,
+    tree: Tree,
+}
+
+/// A request that has not been answered.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Request {
+    client: ClientId,
+    operation: Arc<Operation>,
+    status: RequestStatus,
+    /// The open that the request has made, reconnected or closed. The response follows in a further step.
+    performed: Option<HandleId>,
+    has_awaited_acknowledgement: bool,
+    /// The directory that the request deletes was empty at some time since it was sent.
+    has_seen_empty_directory: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum RequestStatus {
+    Active,
+    Cancelled,
+    /// The connection of the request is gone.
+    Abandoned,
+}
+
+/// [MS-FSA] 2.1.1.6, [MS-SMB2] 3.3.1.10.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Open {
+    client: ClientId,
+    link: LinkId,
+    stream: StreamId,
+    access: AccessMask,
+    share: ShareAccess,
+    delete_on_close: bool,
+    lease: Option<LeaseId>,
+    /// The lease that the open gets in a further step.
+    awaited_lease: Option<LeaseId>,
+    /// The lease on the file's directory that changes through this open do not break.
+    parent_lease: Option<LeaseId>,
+    durability: Durability,
+    /// False while the open waits for its client to reconnect.
+    is_connected: bool,
+    /// For the response to a replay.
+    action: CreateAction,
+    watch: Option<Watch>,
+    /// Names beneath the directory have changed before its first CHANGE_NOTIFY.
+    has_unwatched_changes: bool,
+}
+
+/// Something that the server may do next.
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Serve(RequestId),
+    /// Remove a name that is deleted and closed.
+    Unlink(LinkId),
+    /// Close or preserve an open of a session that ends.
+    Detach(HandleId),
+    /// Close an open that waits for its client.
+    Expire(HandleId),
+    /// Take from a lease what is beyond this state.
+    Break(LeaseId, LeaseState),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Obligation {
+    Must,
+    May,
+}
+
+impl Model {
+    /// Takes a request, without serving it.
+    pub fn submit(&mut self, client: ClientId, id: RequestId, operation: Operation) {
+        self.prepare_session(client, &operation);
+        let is_abandoned = !operation.concerns_session() && !self.is_listening(client);
+        let status = if is_abandoned { RequestStatus::Abandoned } else { RequestStatus::Active };
+        self.requests.insert(
+            id,
+            Request {
+                client,
+                operation: Arc::new(operation),
+                status,
+                performed: None,
+                has_awaited_acknowledgement: false,
+                has_seen_empty_directory: false,
+            },
+        );
+    }
+
+    /// Takes a CANCEL ([MS-SMB2] 3.3.5.16).
+    pub fn cancel(&mut self, id: RequestId) {
+        if let Some(request) = self.requests.get_mut(&id) {
+            request.status = RequestStatus::Cancelled;
+        }
+    }
+
+    /// The state after `client` has received `observed`. None if the server has not sent it.
+    pub fn deliver(&self, client: ClientId, observed: &Message) -> Option<Model> {
+        let is_sent = |(to, sent): &(ClientId, Message)| *to == client && sent.admits(observed);
+        match (self.outbox.iter().position(is_sent), observed) {
+            (Some(position), _) => {
+                let mut next = self.clone();
+                next.outbox.remove(position);
+                Some(next)
+            }
+            (None, Message::Break(notification)) => self.repeat_break(client, notification),
+            (None, Message::Response(..)) => None,
+        }
+    }
+
+    /// The messages that the server has sent and clients have not received.
+    pub fn outbox(&self) -> &[(ClientId, Message)] {
+        &self.outbox
+    }
+
+    /// True if the server may keep a message in its outbox until a client acts.
+    ///
+    /// A break that follows a running one is sent only after the acknowledgement. The request that has caused it may
+    /// be answered only then, so that nobody learns of a change which another client still caches ([MS-SMB2] 3.3.1.4).
+    pub fn may_withhold(&self, message: &Message) -> bool {
+        matches!(message, Message::Response(..))
+            && self.leases.values().any(Lease::needs_further_break)
+    }
+
+    /// True if the outbox has nothing that clients must get now.
+    pub fn is_silent(&self) -> bool {
+        self.outbox.iter().all(|(_, message)| self.may_withhold(message))
+    }
+
+    /// True if the server has not answered the request yet.
+    pub fn is_pending(&self, request: RequestId) -> bool {
+        self.requests.contains_key(&request)
+    }
+
+    /// How far the server has come with a request. Larger is further.
+    pub fn progress(&self, request: RequestId) -> usize {
+        match self.requests.get(&request) {
+            Some(request) => usize::from(request.performed.is_some()),
+            None => 2,
+        }
+    }
+
+    /// True if the step from this state to `next` has changed nothing that another request could notice, and its request
+    /// could not change anything later either.
+    pub fn has_only_observed(&self, next: &Model) -> bool {
+        let is_harmless = |(id, request): (&RequestId, &Request)| match next.requests.get(id) {
+            Some(later) => {
+                later.performed == request.performed && later.operation == request.operation
+            }
+            None => request.performed.is_some() || request.operation.is_query(),
+        };
+        (&self.sessions, &self.leases, &self.opens, &self.tree)
+            == (&next.sessions, &next.leases, &next.opens, &next.tree)
+            && self.requests.iter().all(is_harmless)
+    }
+
+    /// Every other state that the server can reach in one step.
+    pub fn successors(&self, tolerances: &Tolerances) -> Vec<Model> {
+        let changes = |(action, _)| Step::outcomes(self, tolerances, action).changes;
+        self.actions(tolerances).into_iter().flat_map(changes).collect()
+    }
+
+    /// Every other state that the server can reach in one step that it cannot leave out.
+    pub fn due_successors(&self, tolerances: &Tolerances) -> Vec<Model> {
+        self.due_outcomes(tolerances).flat_map(|outcomes| outcomes.changes).collect()
+    }
+
+    /// The outcomes of the first step that the server must take. None if it may stay as it is.
+    pub fn due_step(&self, tolerances: &Tolerances) -> Option<Vec<Model>> {
+        self.due_outcomes(tolerances)
+            .find(|outcomes| !outcomes.may_change_nothing)
+            .map(|outcomes| outcomes.changes)
+    }
+
+    fn due_outcomes(&self, tolerances: &Tolerances) -> impl Iterator<Item = Outcomes> {
+        let actions = self.actions(tolerances).into_iter();
+        let due = actions.filter(|(_, obligation)| *obligation == Obligation::Must);
+        due.map(|(action, _)| Step::outcomes(self, tolerances, action))
+    }
+
+    /// Removes the messages from the outbox, as if clients had received them.
+    pub fn take_outbox(&mut self) -> Vec<(ClientId, Message)> {
+        std::mem::take(&mut self.outbox)
+    }
+
+    fn actions(&self, tolerances: &Tolerances) -> Vec<(Action, Obligation)> {
+        let serve = self.requests.keys().map(|id| (Action::Serve(*id), Obligation::Must));
+        let end = self.opens.keys().filter_map(|handle| self.ending_of(*handle, tolerances));
+        let optional_breaks = self.leases.keys().flat_map(|id| {
+            let limits = self.optional_limits(*id, tolerances).into_iter();
+            limits.map(|limit| (Action::Break(*id, limit), Obligation::May))
+        });
+        let closed = self.tree.links.iter().filter(|(_, link)| link.last_close.is_some());
+        let unlink = closed.map(|(id, _)| (Action::Unlink(*id), Obligation::Must));
+        serve.chain(unlink).chain(end).chain(optional_breaks).collect()
+    }
+
+    fn send(&mut self, client: ClientId, message: Message) {
+        self.outbox.push((client, message));
+        // States that differ only in the order of sending are the same.
+        self.outbox.sort();
+    }
+
+    /// True if the stream of an open, or the name by which it was opened, is to be deleted.
+    fn is_delete_pending(&self, open: &Open) -> bool {
+        self.tree.streams[&open.stream].delete_pending || self.tree.links[&open.link].delete_pending
+    }
+
+    fn request_mut(&mut self, id: RequestId) -> &mut Request {
+        self.requests.get_mut(&id).expect("the request is being served")
+    }
+
+    fn open_mut(&mut self, handle: HandleId) -> &mut Open {
+        self.opens.get_mut(&handle).expect("the caller has checked the handle")
+    }
+
+    /// The opens for which `predicate` is true.
+    fn opens_where(&self, predicate: impl Fn(&Open) -> bool) -> Vec<HandleId> {
+        self.opens.iter().filter(|(_, open)| predicate(open)).map(|(handle, _)| *handle).collect()
+    }
+}

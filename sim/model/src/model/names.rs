@@ -1,0 +1,272 @@
+//! Renames, hard links and deletions.
+
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::{AccessMask, LeaseState, ShareAccess};
+
+use super::Open;
+use super::leases::Wait;
+use super::share_modes::ShareMode;
+use super::step::{Attempt, Interruption, Step, refuse};
+use super::tree::{FileId, LinkId, StreamId};
+use crate::deviation::Deviation;
+use crate::event::{RequestId, Value};
+use crate::operation::{FileKind, HandleId};
+use crate::path::{Name, Path};
+
+impl Step<'_> {
+    /// [MS-FSA] 2.1.5.15.3.
+    pub fn set_delete_pending(
+        &mut self,
+        id: RequestId,
+        handle: HandleId,
+        pending: bool,
+    ) -> Attempt {
+        self.require(handle, AccessMask::DELETE)?;
+        let open = self.opens[&handle].clone();
+        if pending {
+            if !self.requests[&id].has_seen_empty_directory {
+                self.refuse_if(self.has_entries(open.stream), NtStatus::DIRECTORY_NOT_EMPTY)?;
+                if self.tree.kind(open.stream) == FileKind::Directory
+                    && !self.has_entries(open.stream)
+                    && self.deviates(Deviation::DeletionRace)
+                {
+                    self.request_mut(id).has_seen_empty_directory = true;
+                    return Err(Interruption::Waits);
+                }
+            }
+            self.break_handles_of_name(&open)?;
+        } else if open.stream.name.is_none() && self.tree.links[&open.link].parent.is_none() {
+            return refuse(NtStatus::DELETE_PENDING);
+        }
+        if let Some(lease) = open.lease {
+            self.lease_mut(lease).file_delete_on_close = pending;
+        }
+        self.mark_deleted(&open, pending);
+        Ok(())
+    }
+
+    pub fn has_entries(&self, stream: StreamId) -> bool {
+        stream.name.is_none() && self.tree.entries(stream.file).next().is_some()
+    }
+
+    pub fn mark_deleted(&mut self, open: &Open, pending: bool) {
+        match open.stream.name {
+            Some(_) => self.tree.stream_mut(open.stream).delete_pending = pending,
+            None => self.tree.link_mut(open.link).delete_pending = pending,
+        }
+    }
+
+    /// [MS-FSA] 2.1.5.15.7, without ReplaceIfExists.
+    pub fn link(&mut self, id: RequestId, handle: HandleId, to: &Path) -> Attempt {
+        let open = self.opens[&handle].clone();
+        self.require_live_name(&open)?;
+        let (directory, name) = self.open_destination(to)?;
+        self.refuse_if(self.tree.find(directory, name).is_some(), NtStatus::OBJECT_NAME_COLLISION)?;
+        let link = LinkId(Some(id));
+        self.tree.add_link(link, open.stream.file, Some(directory), name);
+        self.report_added(link, open.parent_lease);
+        Ok(())
+    }
+
+    /// [MS-FSA] 2.1.5.15.12.
+    pub fn rename(&mut self, handle: HandleId, to: &Path, replace: bool) -> Attempt {
+        self.require(handle, AccessMask::DELETE)?;
+        let open = self.opens[&handle].clone();
+        let source = self.tree.links[&open.link];
+        let is_own_name = self.tree.resolve(&to.names) == Some(open.link)
+            && to.names.last() == Some(&source.name);
+        if is_own_name && self.deviates(Deviation::RenameToOwnName) {
+            self.tree.file_mut(source.file).creation_time = Value::Any;
+            return Ok(());
+        }
+        let (directory, mut name) = self.open_destination(to)?;
+        let is_within_source = (1..to.names.len())
+            .any(|length| self.tree.resolve(&to.names[..length]) == Some(open.link));
+        if is_within_source {
+            // The destination directory is open beneath the directory that is to move.
+            let status =
+                if self.may() { NtStatus::INVALID_PARAMETER } else { NtStatus::ACCESS_DENIED };
+            self.refuse_if(true, status)?;
+        }
+        self.break_handles_of_name(&open)?;
+        self.require_live_name(&open)?;
+        let target = self.tree.find(directory, name).filter(|id| *id != open.link);
+        self.require_nothing_open_beneath(source.file, target.is_some())?;
+        if is_own_name {
+            return Ok(());
+        }
+        if let Some(target) = target {
+            let replaced = self.tree.links[&target];
+            self.check_collision(source.file, replaced.file, replace)?;
+            if replaced.name != name && self.deviates(Deviation::ReplacedNameKeepsCase) {
+                name = replaced.name;
+            }
+            if replaced.file == source.file {
+                return self.merge_links(&open, target, name);
+            }
+            self.replace(target)?;
+        }
+        self.end_checks()?;
+        self.report_removed(open.link, open.parent_lease);
+        let link = self.tree.link_mut(open.link);
+        link.parent = Some(directory);
+        link.name = name;
+        // The section reports a name that was replaced as modified, unless its case changes.
+        match target.is_some() && self.is_watched() && self.may() {
+            true => self.break_directory_leases(directory, open.parent_lease),
+            false => self.report_added(open.link, open.parent_lease),
+        }
+        // A file may get the creation time of an earlier one with its name ([MS-FSA] 2.1.1.2).
+        self.tree.file_mut(source.file).creation_time = Value::Any;
+        Ok(())
+    }
+
+    /// Renames a file to another of its own names, which stays.
+    fn merge_links(&mut self, open: &Open, target: LinkId, name: Name) -> Attempt {
+        self.report_removed(open.link, open.parent_lease);
+        if self.may() {
+            self.report_added(target, open.parent_lease);
+        }
+        for other in self.opens.values_mut().filter(|other| other.link == open.link) {
+            other.link = target;
+        }
+        self.tree.remove_link(open.link);
+        self.tree.link_mut(target).name = name;
+        self.tree.file_mut(open.stream.file).creation_time = Value::Any;
+        Ok(())
+    }
+
+    fn check_collision(&mut self, source: FileId, target: FileId, replace: bool) -> Attempt {
+        let is_directory = |file| self.tree.kind(StreamId::main(file)) == FileKind::Directory;
+        let collides = match replace {
+            true => {
+                is_directory(source)
+                    && is_directory(target)
+                    && self.deviates(Deviation::NameCollision)
+            }
+            false => source != target || self.deviates(Deviation::NameCollision),
+        };
+        self.refuse_if(collides, NtStatus::OBJECT_NAME_COLLISION)
+    }
+
+    fn require_live_name(&mut self, open: &Open) -> Attempt {
+        if !self.tree.links[&open.link].delete_pending
+            || self.deviates(Deviation::RenameOfDeletedName)
+        {
+            return Ok(());
+        }
+        let status = match self.deviates(Deviation::DeletePendingStatus) {
+            true => NtStatus::DELETE_PENDING,
+            false => NtStatus::ACCESS_DENIED,
+        };
+        self.refuse_if(true, status)
+    }
+
+    /// Opens the directory of a new name for a moment. Returns it and the name.
+    fn open_destination(&mut self, path: &Path) -> Attempt<(FileId, Name)> {
+        let Some(name) = path.names.last() else { return refuse(NtStatus::INVALID_PARAMETER) };
+        let directory = self.parent_of(path)?;
+        let stream = StreamId::main(directory);
+        if self.opens.values().all(|open| open.stream != stream)
+            || self.deviates(Deviation::DestinationNotOpened)
+        {
+            return Ok((directory, *name));
+        }
+        // Windows does not share DELETE here, which the section itself does.
+        let mut share = ShareAccess::READ | ShareAccess::WRITE;
+        if self.may() {
+            share |= ShareAccess::DELETE;
+        }
+        self.refuse_for_absent_client(|open| open.stream == stream)?;
+        self.check_sharing(ShareMode { stream, access: AccessMask::WRITE_DATA, share }, None)?;
+        Ok((directory, *name))
+    }
+
+    /// Breaks the cached handles of a stream that is about to lose its name.
+    fn break_handles_of_name(&mut self, open: &Open) -> Attempt {
+        let by_any_name = !self.deviates(Deviation::MinimalBreaks);
+        let opens = self.opens_where(|other| {
+            other.stream == open.stream && (by_any_name || other.link == open.link)
+        });
+        self.break_handles(&opens, open.lease)
+    }
+
+    /// [MS-FSA] 2.1.4.2.
+    fn require_nothing_open_beneath(&mut self, file: FileId, replaces: bool) -> Attempt {
+        let with_streams = self.opens.values().any(|open| open.stream.name.is_some())
+            && self.always_deviates(Deviation::OpenStreamPinsFile);
+        let opens = self.opens_where(|open| {
+            self.tree.path_from(file, &self.tree.links[&open.link]).is_some()
+                || with_streams && open.stream.file == file && open.stream.name.is_some()
+        });
+        let is_sharing_violation =
+            replaces && !opens.is_empty() && self.deviates(Deviation::ReplaceOpenFile);
+        self.require_closed(
+            &opens,
+            if is_sharing_violation {
+                NtStatus::SHARING_VIOLATION
+            } else {
+                NtStatus::ACCESS_DENIED
+            },
+        )
+    }
+
+    /// Fails with `status` if there are such opens, after clients have had the chance to close cached handles.
+    fn require_closed(&mut self, opens: &[HandleId], status: NtStatus) -> Attempt {
+        if opens.is_empty() {
+            return Ok(());
+        }
+        let is_absent = |handle: &HandleId| !self.opens[handle].is_connected;
+        // The specification does not say whether a rename waits for a client that is away.
+        if !(opens.iter().any(is_absent) && self.may()) {
+            match self.deviates(Deviation::MinimalBreaks) {
+                true => self.break_handles_if_all_are_cached(opens, None)?,
+                false => self.break_handles(opens, None)?,
+            }
+        }
+        self.refuse_if(true, status)
+    }
+
+    /// Removes the name that a rename replaces.
+    fn replace(&mut self, target: LinkId) -> Attempt {
+        let link = self.tree.links[&target];
+        let is_directory = self.tree.files[&link.file].kind == FileKind::Directory;
+        self.refuse_if(is_directory, NtStatus::ACCESS_DENIED)?;
+        self.refuse_if(link.delete_pending, NtStatus::DELETE_PENDING)?;
+        let opens = self.opens_where(|open| open.link == target);
+        if self.always_deviates(Deviation::ReplaceOpenFile) {
+            self.require_nothing_open_beneath(link.file, true)?;
+            let denies =
+                |open: &Open| !open.access.is_empty() && !open.share.contains(ShareAccess::DELETE);
+            let denying = self.opens_where(|open| open.link == target && denies(open));
+            if !denying.is_empty() && self.may() {
+                self.break_handles(&opens, None)?;
+            }
+            self.require_closed(&denying, NtStatus::SHARING_VIOLATION)?;
+            self.break_handles(&opens, None)?;
+        } else {
+            let stream = StreamId::main(link.file);
+            if self.may() {
+                self.break_leases(stream, None, LeaseState::NONE, Wait::ForAll)?;
+            }
+            self.require_closed(
+                &self.opens_where(|open| open.stream.file == link.file),
+                NtStatus::ACCESS_DENIED,
+            )?;
+        }
+        self.report_replaced(target);
+        if opens.is_empty() {
+            self.tree.remove_link(target);
+        } else {
+            let link = self.tree.link_mut(target);
+            link.parent = None;
+            link.delete_pending = true;
+            for lease in
+                opens.iter().filter_map(|handle| self.opens[handle].lease).collect::<Vec<_>>()
+            {
+                self.lease_mut(lease).file_delete_on_close = true;
+            }
+        }
+        Ok(())
+    }
+}

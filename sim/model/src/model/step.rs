@@ -1,0 +1,265 @@
+//! One atomic step of the server, and the enumeration of its outcomes.
+
+use std::borrow::Cow;
+use std::ops::{Deref, DerefMut};
+
+use holdfast_proto::NtStatus;
+use holdfast_proto::types::AccessMask;
+
+use super::{Action, Model, Request, RequestStatus};
+use crate::deviation::{Deviation, Tolerances};
+use crate::event::{Message, Reply, RequestId};
+use crate::operation::{HandleId, HandleOperation, Operation};
+
+/// Why a request does not succeed in this step.
+pub(super) enum Interruption {
+    Refused(NtStatus),
+    Waits,
+    /// The request waits for a client to acknowledge a break.
+    AwaitsAcknowledgement,
+    /// The request has made or closed this open, and is answered in a further step.
+    Performed(HandleId),
+    /// The choices of this step contradict each other.
+    Impossible,
+}
+
+pub(super) type Attempt<T = ()> = Result<T, Interruption>;
+
+pub(super) fn refuse<T>(status: NtStatus) -> Attempt<T> {
+    Err(Interruption::Refused(status))
+}
+
+/// A point at which the server had several alternatives.
+struct Choice {
+    taken: usize,
+    alternatives: usize,
+}
+
+/// What a step can lead to.
+#[derive(Default)]
+pub(super) struct Outcomes {
+    pub changes: Vec<Model>,
+    pub may_change_nothing: bool,
+}
+
+/// The model as one step changes it.
+pub(super) struct Step<'a> {
+    model: Cow<'a, Model>,
+    pub tolerances: &'a Tolerances,
+    /// The choices to repeat, and then those that were made anew.
+    choices: Vec<Choice>,
+    choices_made: usize,
+    /// A failed check was passed over, so the request must fail a later one.
+    must_fail: bool,
+}
+
+impl Deref for Step<'_> {
+    type Target = Model;
+
+    fn deref(&self) -> &Model {
+        &self.model
+    }
+}
+
+impl DerefMut for Step<'_> {
+    fn deref_mut(&mut self) -> &mut Model {
+        self.model.to_mut()
+    }
+}
+
+impl Step<'_> {
+    /// The states after `action`. The step is run once for each combination of its choices.
+    pub fn outcomes(model: &Model, tolerances: &Tolerances, action: Action) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        let mut choices = Vec::new();
+        loop {
+            let mut step = Step {
+                model: Cow::Borrowed(model),
+                tolerances,
+                choices,
+                choices_made: 0,
+                must_fail: false,
+            };
+            match action {
+                Action::Serve(request) => step.serve(request),
+                Action::Unlink(link) => step.unlink(link),
+                Action::Detach(handle) => step.detach(handle),
+                Action::Expire(handle) => step.expire(handle),
+                Action::Break(lease, limit) => step.limit_lease(lease, limit),
+            }
+            choices = step.choices;
+            match step.model {
+                _ if step.must_fail => {}
+                Cow::Owned(next) if next != *model => {
+                    if !outcomes.changes.contains(&next) {
+                        outcomes.changes.push(next);
+                    }
+                }
+                Cow::Owned(_) | Cow::Borrowed(_) => outcomes.may_change_nothing = true,
+            }
+            while choices.pop_if(|last| last.taken + 1 == last.alternatives).is_some() {}
+            match choices.last_mut() {
+                Some(last) => last.taken += 1,
+                None => return outcomes,
+            }
+        }
+    }
+
+    /// Any number below `alternatives`.
+    pub fn choose(&mut self, alternatives: usize) -> usize {
+        if self.choices_made == self.choices.len() {
+            self.choices.push(Choice { taken: 0, alternatives });
+        }
+        self.choices_made += 1;
+        self.choices[self.choices_made - 1].taken
+    }
+
+    /// Both true and false: the specification leaves it to the server.
+    pub fn may(&mut self) -> bool {
+        self.choose(2) == 1
+    }
+
+    /// Both true and false if the deviation is tolerated, otherwise false.
+    pub fn deviates(&mut self, deviation: Deviation) -> bool {
+        self.tolerances.deviations.contains(&deviation) && self.may()
+    }
+
+    /// Like [`Self::deviates`], for a deviation that a server either has in every case or not at all.
+    pub fn always_deviates(&mut self, deviation: Deviation) -> bool {
+        self.tolerances.deviations.contains(&deviation)
+            && (self.tolerances.deviations_are_certain || self.may())
+    }
+
+    /// Fails the request with one of these statuses.
+    pub fn refuse_with_any<T>(&mut self, statuses: &[NtStatus]) -> Attempt<T> {
+        refuse(statuses[self.choose(statuses.len())])
+    }
+
+    /// Fails the request if `condition` is true. Later checks must not rely on that, and must come before any change.
+    pub fn refuse_if(&mut self, condition: bool, status: NtStatus) -> Attempt {
+        if condition && !self.is_skipped(true) { refuse(status) } else { Ok(()) }
+    }
+
+    /// True if the server skips a check or break that `applies`, because a later check fails.
+    pub fn is_skipped(&mut self, applies: bool) -> bool {
+        let is_skipped = applies && self.deviates(Deviation::ErrorOrder);
+        self.must_fail |= is_skipped;
+        is_skipped
+    }
+
+    /// Ends a step that has skipped a check, before it changes what that check protects.
+    pub fn end_checks(&self) -> Attempt {
+        if self.must_fail { Err(Interruption::Impossible) } else { Ok(()) }
+    }
+
+    /// Fails the request unless the open has `access`.
+    pub fn require(&mut self, handle: HandleId, access: AccessMask) -> Attempt {
+        self.refuse_if(!self.opens[&handle].access.contains(access), NtStatus::ACCESS_DENIED)
+    }
+
+    fn serve(&mut self, id: RequestId) {
+        let request = self.requests[&id].clone();
+        let is_given_up = request.status != RequestStatus::Active;
+        // [MS-SMB2] 3.3.5.16, 3.3.7.1: the server tries to cancel the request.
+        let attempt = match request.performed {
+            Some(handle) if matches!(*request.operation, Operation::OnHandle(..)) => {
+                self.complete_close(handle)
+            }
+            Some(handle) => self.complete_create(handle, &request.operation),
+            None if is_given_up && self.may() => refuse(NtStatus::CANCELLED),
+            // [MS-FSA] 2.1.4.12: a request is woken by the acknowledgement, not by whatever else changes meanwhile.
+            None if request.has_awaited_acknowledgement
+                && self.has_unacknowledged_break()
+                && self.may() =>
+            {
+                Err(Interruption::Waits)
+            }
+            None => self.attempt(id, &request),
+        };
+        let reply = match attempt {
+            Ok(reply) => reply,
+            Err(Interruption::Refused(status)) => {
+                self.must_fail = false;
+                Reply::Status(status)
+            }
+            Err(Interruption::Performed(handle)) => {
+                self.request_mut(id).performed = Some(handle);
+                return;
+            }
+            Err(Interruption::Impossible) => return,
+            Err(wait @ (Interruption::Waits | Interruption::AwaitsAcknowledgement)) => {
+                self.must_fail = false;
+                if !is_given_up || request.performed.is_some() {
+                    if matches!(wait, Interruption::AwaitsAcknowledgement)
+                        && !request.has_awaited_acknowledgement
+                    {
+                        self.request_mut(id).has_awaited_acknowledgement = true;
+                    }
+                    return;
+                }
+                Reply::Status(NtStatus::CANCELLED)
+            }
+        };
+        self.requests.remove(&id);
+        if request.status != RequestStatus::Abandoned {
+            self.send(request.client, Message::Response(id, reply));
+        }
+    }
+
+    fn attempt(&mut self, id: RequestId, request: &Request) -> Attempt<Reply> {
+        let client = request.client;
+        match &*request.operation {
+            Operation::LogOn { continuously_available } => {
+                self.log_on(client, *continuously_available)
+            }
+            Operation::LogOff | Operation::DisconnectTree => self.await_session_end(client),
+            Operation::Echo => Ok(Reply::SUCCESS),
+            Operation::Open(handle, open) => self.create(id, client, *handle, open),
+            Operation::Replay(handle, open) => self.replay(id, client, *handle, open),
+            Operation::Reconnect(handle, path) => self.reconnect(*handle, path),
+            Operation::Stat(handle, path) => self.stat(id, client, *handle, path),
+            Operation::Acknowledge(lease, state) => self.acknowledge(*lease, *state),
+            Operation::OnHandle(handle, operation) => self.on_handle(id, *handle, operation),
+        }
+    }
+
+    fn on_handle(
+        &mut self,
+        id: RequestId,
+        handle: HandleId,
+        operation: &HandleOperation,
+    ) -> Attempt<Reply> {
+        if !self.opens.get(&handle).is_some_and(|open| open.is_connected) {
+            // A request that waited when its open was closed has a status of its own ([MS-FSA] 2.1.5.5).
+            return self.refuse_with_any(match operation {
+                HandleOperation::Watch { .. } => &[NtStatus::NOTIFY_CLEANUP, NtStatus::FILE_CLOSED],
+                HandleOperation::Lock(_) => &[NtStatus::RANGE_NOT_LOCKED, NtStatus::FILE_CLOSED],
+                _ => &[NtStatus::FILE_CLOSED],
+            });
+        }
+        match operation {
+            HandleOperation::Read(range) => return self.read(handle, *range),
+            HandleOperation::Query => return Ok(self.query(handle)),
+            HandleOperation::ListStreams => return Ok(self.list_streams(handle)),
+            HandleOperation::List => return self.list(handle),
+            HandleOperation::Watch { tree } => return self.watch(handle, *tree),
+            HandleOperation::Close => {
+                self.close(handle);
+                return self.complete_close(handle).or(Err(Interruption::Performed(handle)));
+            }
+            HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
+            HandleOperation::Zero(range) => self.zero(handle, *range)?,
+            HandleOperation::Resize(size) => self.resize(handle, usize::from(*size))?,
+            HandleOperation::Flush => self.require(handle, AccessMask::WRITE_DATA)?,
+            HandleOperation::Lock(lock) => self.lock(handle, *lock)?,
+            HandleOperation::Unlock(range) => self.unlock(handle, *range)?,
+            HandleOperation::Rename { to, replace } => self.rename(handle, to, *replace)?,
+            HandleOperation::Link(to) => self.link(id, handle, to)?,
+            HandleOperation::SetDeletePending(pending) => {
+                self.set_delete_pending(id, handle, *pending)?
+            }
+            HandleOperation::Touch(time) => self.touch(handle, *time),
+        }
+        Ok(Reply::SUCCESS)
+    }
+}

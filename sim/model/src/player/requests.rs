@@ -1,0 +1,361 @@
+//! Operations as SMB requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetZeroData};
+use holdfast_proto::info::file::{
+    FileBasicInformation, FileDispositionInformation, FileEndOfFileInformation,
+    FileRenameInformation,
+};
+use holdfast_proto::info::{FileInformationClass, Information};
+use holdfast_proto::msg::change_notify::ChangeNotifyFlags;
+use holdfast_proto::msg::create::{
+    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
+    LeaseV2,
+};
+use holdfast_proto::msg::ioctl::IoctlFlags;
+use holdfast_proto::msg::lock::{LockElement, LockFlags};
+use holdfast_proto::msg::oplock_break::{LeaseBreak, OplockBreak};
+use holdfast_proto::msg::query_directory::QueryDirectoryFlags;
+use holdfast_proto::msg::query_info::InfoType;
+use holdfast_proto::msg::{
+    ChangeNotifyRequest, CloseRequest, CreateRequest, EchoRequest, FlushRequest, IoctlRequest,
+    LockRequest, LogoffRequest, OplockBreakAcknowledgment, QueryDirectoryRequest, QueryInfoRequest,
+    ReadRequest, Request, SetInfoRequest, TreeDisconnectRequest, WriteRequest,
+};
+use holdfast_proto::types::{
+    AccessMask, CompletionFilter, CreateOptions, FileId, FileTime, Guid, LeaseState, OplockLevel,
+};
+
+use super::target::Target;
+use crate::history::Clients;
+use crate::operation::{
+    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseId, LeaseNumber,
+    OpenRequest, Operation, Range,
+};
+use crate::path::Path;
+
+/// Bytes that a response may have. They hold any listing of a history.
+pub(super) const OUTPUT_MAX: u32 = 16 << 10;
+/// The creation time of `touch 0`: 2001-01-01. Each further value is one second later.
+pub(super) const FIRST_TOUCH: u64 = 126_227_808_000_000_000;
+pub(super) const TICKS_PER_TOUCH: u64 = 10_000_000;
+
+pub(super) const OPLOCK_LEVELS: [(OplockLevel, LeaseState); 4] = [
+    (OplockLevel::NONE, LeaseState::NONE),
+    (OplockLevel::LEVEL_II, LeaseState::READ),
+    (OplockLevel::EXCLUSIVE, LeaseState::RW),
+    (OplockLevel::BATCH, LeaseState::RWH),
+];
+
+/// What a GUID of a history stands for.
+#[derive(Clone, Copy)]
+pub(super) enum GuidKind {
+    Client,
+    Lease,
+    Create,
+}
+
+/// An open as the server knows it.
+#[derive(Clone, Copy)]
+pub(super) struct WireHandle {
+    pub client: ClientId,
+    pub file_id: FileId,
+    /// The level of the oplock, which its break notification does not name.
+    pub oplock: LeaseState,
+}
+
+/// Translates between one history and the wire.
+pub(super) struct Codec {
+    /// The path of the history's directory in the share.
+    directory: String,
+    /// The GUIDs of a history differ from this one in their last four bytes.
+    base_guid: Guid,
+    handle_timeout: Duration,
+    pub block_size: u64,
+    pub handles: BTreeMap<HandleId, WireHandle>,
+}
+
+impl Codec {
+    pub fn new(target: &Target, directory: &str, block_size: u32) -> Codec {
+        Codec {
+            directory: directory.to_owned(),
+            base_guid: target.new_guid(),
+            handle_timeout: target.limits.handle_timeout(),
+            block_size: block_size.into(),
+            handles: BTreeMap::new(),
+        }
+    }
+
+    pub fn guid(&self, kind: GuidKind, client: ClientId, number: u16) -> Guid {
+        let mut guid = self.base_guid;
+        let [low, high] = number.to_le_bytes();
+        guid.0[12..].copy_from_slice(&[kind as u8, client.0, low, high]);
+        guid
+    }
+
+    /// The number of a client's lease key. None for any other GUID.
+    pub fn lease_number(&self, client: ClientId, key: Guid) -> Option<LeaseNumber> {
+        let number = u16::from_le_bytes([key.0[14], key.0[15]]);
+        (key == self.guid(GuidKind::Lease, client, number)).then_some(LeaseNumber(number))
+    }
+
+    /// The requests of an operation, which go into one compound. A logon has none.
+    pub fn requests(
+        &self,
+        client: ClientId,
+        operation: &Operation,
+        clients: &Clients,
+    ) -> Vec<Request> {
+        let request = match operation {
+            Operation::LogOn { .. } => return Vec::new(),
+            Operation::LogOff => LogoffRequest.into(),
+            Operation::DisconnectTree => TreeDisconnectRequest.into(),
+            Operation::Echo => EchoRequest.into(),
+            Operation::Open(handle, open) | Operation::Replay(handle, open) => {
+                self.create(client, *handle, open).into()
+            }
+            Operation::Reconnect(handle, path) => self.reconnect(*handle, path, clients).into(),
+            Operation::Stat(handle, path) => {
+                let open = OpenRequest::plain(path.clone(), FileKind::File, AccessMask::NONE);
+                let create_options = CreateOptions::NONE;
+                return vec![
+                    CreateRequest { create_options, ..self.create(client, *handle, &open) }.into(),
+                    self.on_handle(FileId::ANY, &HandleOperation::Query),
+                    self.on_handle(FileId::ANY, &HandleOperation::Close),
+                ];
+            }
+            Operation::Acknowledge(LeaseId::Key(_, key), lease_state) => {
+                let lease_key = self.guid(GuidKind::Lease, client, key.0);
+                let lease_state = *lease_state;
+                OplockBreakAcknowledgment::Lease(LeaseBreak { flags: 0, lease_key, lease_state })
+                    .into()
+            }
+            Operation::Acknowledge(LeaseId::Oplock(handle), state) => {
+                let file_id = self.handles[handle].file_id;
+                let oplock_level = oplock_level(*state);
+                OplockBreakAcknowledgment::Oplock(OplockBreak { oplock_level, file_id }).into()
+            }
+            Operation::OnHandle(handle, operation) => {
+                self.on_handle(self.handles[handle].file_id, operation)
+            }
+        };
+        vec![request]
+    }
+
+    fn name(&self, path: &Path) -> String {
+        let names = path.names.iter().map(|name| format!("\\{name}"));
+        let stream = path.stream.map(|stream| format!(":{stream}"));
+        self.directory.clone() + &names.chain(stream).collect::<String>()
+    }
+
+    pub fn create(&self, client: ClientId, handle: HandleId, open: &OpenRequest) -> CreateRequest {
+        let mut request = CreateRequest {
+            name: self.name(&open.path),
+            desired_access: open.access
+                | AccessMask::READ_ATTRIBUTES
+                | AccessMask::WRITE_ATTRIBUTES,
+            share_access: open.share,
+            create_disposition: open.disposition,
+            create_options: match open.kind {
+                FileKind::File => CreateOptions::NON_DIRECTORY_FILE,
+                FileKind::Directory => CreateOptions::DIRECTORY_FILE,
+            },
+            ..CreateRequest::default()
+        };
+        if open.delete_on_close {
+            request.create_options |= CreateOptions::DELETE_ON_CLOSE;
+        }
+        match open.caching {
+            Caching::None => {}
+            Caching::Oplock(state) => request.requested_oplock_level = oplock_level(state),
+            Caching::Lease { key, state, parent } => {
+                let guid = |key: LeaseNumber| self.guid(GuidKind::Lease, client, key.0);
+                request.requested_oplock_level = OplockLevel::LEASE;
+                request.contexts.lease = Some(LeaseContext {
+                    lease_key: guid(key),
+                    lease_state: state,
+                    flags: parent.map_or(LeaseFlags::NONE, |_| LeaseFlags::PARENT_LEASE_KEY_SET),
+                    v2: Some(LeaseV2 {
+                        parent_lease_key: parent.map_or(Guid::ZERO, guid),
+                        epoch: 0,
+                    }),
+                });
+            }
+        }
+        if open.durability != Durability::Volatile {
+            request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
+                timeout: self.handle_timeout.as_millis() as u32,
+                flags: durable_flags(open.durability),
+                create_guid: self.guid(GuidKind::Create, client, handle.0),
+            });
+        }
+        request
+    }
+
+    fn reconnect(&self, id: HandleId, path: &Path, clients: &Clients) -> CreateRequest {
+        let handle = &clients.handles[&id];
+        let open = OpenRequest {
+            path: path.clone(),
+            durability: Durability::Volatile,
+            ..handle.request.clone()
+        };
+        let mut request = self.create(handle.client, id, &open);
+        request.contexts.durable_reconnect_v2 = Some(DurableHandleReconnectV2 {
+            file_id: self.handles[&id].file_id,
+            create_guid: self.guid(GuidKind::Create, handle.client, id.0),
+            flags: durable_flags(handle.durability),
+        });
+        if !handle.has_lease {
+            request.contexts.lease = None;
+            request.requested_oplock_level = OplockLevel::NONE;
+        }
+        request
+    }
+
+    /// Offset and length in bytes.
+    fn bytes(&self, range: Range) -> (u64, u64) {
+        (u64::from(range.offset) * self.block_size, u64::from(range.length) * self.block_size)
+    }
+
+    pub fn on_handle(&self, file_id: FileId, operation: &HandleOperation) -> Request {
+        match operation {
+            HandleOperation::Close => CloseRequest { file_id, ..CloseRequest::default() }.into(),
+            HandleOperation::Flush => FlushRequest { file_id, ..FlushRequest::default() }.into(),
+            HandleOperation::Read(range) => {
+                let (offset, length) = self.bytes(*range);
+                ReadRequest { file_id, offset, length: length as u32, ..ReadRequest::default() }
+                    .into()
+            }
+            HandleOperation::Write(range, value) => {
+                let (offset, length) = self.bytes(*range);
+                let data = vec![*value; length as usize].into();
+                WriteRequest { file_id, offset, data, ..WriteRequest::default() }.into()
+            }
+            HandleOperation::Zero(range) => self.zero(file_id, *range),
+            HandleOperation::Lock(lock) => {
+                let kind =
+                    if lock.exclusive { LockFlags::EXCLUSIVE_LOCK } else { LockFlags::SHARED_LOCK };
+                let wait = if lock.wait { LockFlags::NONE } else { LockFlags::FAIL_IMMEDIATELY };
+                self.lock(file_id, lock.range, kind | wait)
+            }
+            HandleOperation::Unlock(range) => self.lock(file_id, *range, LockFlags::UNLOCK),
+            HandleOperation::Resize(size) => {
+                let end_of_file = (u64::from(*size) * self.block_size) as i64;
+                set_info(
+                    file_id,
+                    FileInformationClass::END_OF_FILE,
+                    &FileEndOfFileInformation { end_of_file },
+                )
+            }
+            HandleOperation::Rename { to, replace } => {
+                set_info(file_id, FileInformationClass::RENAME, &self.new_name(to, *replace))
+            }
+            HandleOperation::Link(to) => {
+                set_info(file_id, FileInformationClass::LINK, &self.new_name(to, false))
+            }
+            HandleOperation::SetDeletePending(pending) => {
+                let disposition = FileDispositionInformation { delete_pending: *pending };
+                set_info(file_id, FileInformationClass::DISPOSITION, &disposition)
+            }
+            HandleOperation::Touch(time) => {
+                let creation_time = FileTime(FIRST_TOUCH + u64::from(*time) * TICKS_PER_TOUCH);
+                let times =
+                    FileBasicInformation { creation_time, ..FileBasicInformation::default() };
+                set_info(file_id, FileInformationClass::BASIC, &times)
+            }
+            HandleOperation::Query => query_info(file_id, FileInformationClass::ALL_INFORMATION),
+            HandleOperation::ListStreams => query_info(file_id, FileInformationClass::STREAM),
+            HandleOperation::List => list(file_id),
+            HandleOperation::Watch { tree } => watch(file_id, *tree),
+        }
+    }
+
+    fn new_name(&self, path: &Path, replace_if_exists: bool) -> FileRenameInformation {
+        FileRenameInformation { replace_if_exists, root_directory: 0, name: self.name(path) }
+    }
+
+    fn lock(&self, file_id: FileId, range: Range, flags: LockFlags) -> Request {
+        let (offset, length) = self.bytes(range);
+        let locks = vec![LockElement { offset, length, flags }];
+        LockRequest { file_id, locks, ..LockRequest::default() }.into()
+    }
+
+    fn zero(&self, file_id: FileId, range: Range) -> Request {
+        let (offset, length) = self.bytes(range);
+        let input = SetZeroData { offset, beyond_final_zero: offset + length }.to_bytes();
+        let ctl_code = CtlCode::SET_ZERO_DATA;
+        IoctlRequest {
+            ctl_code,
+            file_id,
+            input,
+            flags: IoctlFlags::IS_FSCTL,
+            ..IoctlRequest::default()
+        }
+        .into()
+    }
+}
+
+fn oplock_level(state: LeaseState) -> OplockLevel {
+    let level = OPLOCK_LEVELS.iter().find(|(_, known)| *known == state);
+    level.map_or(OplockLevel::NONE, |(level, _)| *level)
+}
+
+fn durable_flags(durability: Durability) -> DurableHandleFlags {
+    match durability {
+        Durability::Persistent => DurableHandleFlags::PERSISTENT,
+        Durability::Volatile | Durability::Durable => DurableHandleFlags::NONE,
+    }
+}
+
+fn set_info(
+    file_id: FileId,
+    class: FileInformationClass,
+    information: &impl Information,
+) -> Request {
+    let buffer: Bytes = information.to_bytes();
+    let info_type = InfoType::FILE;
+    SetInfoRequest {
+        info_type,
+        file_info_class: class.0,
+        additional_information: 0,
+        file_id,
+        buffer,
+    }
+    .into()
+}
+
+fn query_info(file_id: FileId, class: FileInformationClass) -> Request {
+    let request = QueryInfoRequest {
+        info_type: InfoType::FILE,
+        file_info_class: class.0,
+        output_buffer_length: OUTPUT_MAX,
+        file_id,
+        ..QueryInfoRequest::default()
+    };
+    request.into()
+}
+
+fn list(file_id: FileId) -> Request {
+    let request = QueryDirectoryRequest {
+        file_information_class: FileInformationClass::DIRECTORY.0,
+        flags: QueryDirectoryFlags::RESTART_SCANS,
+        file_index: 0,
+        file_id,
+        file_name: "*".to_owned(),
+        output_buffer_length: OUTPUT_MAX,
+    };
+    request.into()
+}
+
+fn watch(file_id: FileId, tree: bool) -> Request {
+    let request = ChangeNotifyRequest {
+        flags: if tree { ChangeNotifyFlags::WATCH_TREE } else { ChangeNotifyFlags::NONE },
+        output_buffer_length: OUTPUT_MAX,
+        file_id,
+        completion_filter: CompletionFilter::FILE_NAME | CompletionFilter::DIR_NAME,
+    };
+    request.into()
+}

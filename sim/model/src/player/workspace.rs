@@ -1,0 +1,244 @@
+//! The directories in which histories are played, and what the server offers there. Nothing here is judged.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use holdfast_client::connection::Watcher;
+use holdfast_client::{Exchange, Patience};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::negotiate::GlobalCapabilities;
+use holdfast_proto::msg::tree_connect::ShareCapabilities;
+use holdfast_proto::msg::{CreateRequest, CreateResponse, Request, Response};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, FileId, LeaseState, OplockLevel, SessionId,
+};
+
+use super::requests::Codec;
+use super::responses::{directory_entries, kind};
+use super::target::{ConnectError, Link, Login, Target};
+use crate::history::Features;
+use crate::operation::{
+    Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, OpenRequest,
+    Range,
+};
+use crate::path::Path;
+
+/// Levels of directories that are removed at most. A history can make at most one for each of its steps.
+const DEPTH_MAX: usize = 64;
+
+#[derive(Debug, thiserror::Error)]
+pub enum WorkspaceError {
+    #[error(transparent)]
+    NoSession(#[from] ConnectError),
+    #[error("the server does not answer a request for {0:?}")]
+    NoAnswer(String),
+    #[error("the server refuses a request for {0:?}: {1}")]
+    Refused(String, NtStatus),
+    #[error("the server has an invalid listing or too many levels of directories at {0:?}")]
+    InvalidListing(String),
+    #[error(
+        "the share {1:?} of {0} has other files than the first one; name nodes of one cluster, and shares of one directory"
+    )]
+    OtherFiles(SocketAddr, String),
+}
+
+/// Logons report what is wrong with them by their result, and other responses are not judged here.
+struct Indifferent;
+
+impl Watcher for Indifferent {
+    fn bad_answer(&self, _what: String) {}
+
+    fn heard_late(&self, _bytes: usize) {}
+}
+
+/// A session for work on directories. Their paths count from the root of the share, with backslashes.
+pub struct Workspace<'a> {
+    target: &'a Target,
+    link: Link,
+}
+
+impl<'a> Workspace<'a> {
+    /// Logs on to a share of a node. Both are counted modulo their number.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or refuses the logon.
+    pub async fn connect(
+        target: &'a Target,
+        node: usize,
+        share: usize,
+    ) -> Result<Workspace<'a>, ConnectError> {
+        let login =
+            Login { node, share, client_guid: target.new_guid(), session: &mut SessionId(0) };
+        let link = target.log_on(login, Arc::new(Indifferent), |_| {}).await?;
+        Ok(Workspace { target, link })
+    }
+
+    pub fn is_continuously_available(&self) -> bool {
+        let logged_on = &self.link.logged_on;
+        logged_on.share.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY)
+            && logged_on.server.capabilities.contains(GlobalCapabilities::PERSISTENT_HANDLES)
+    }
+
+    /// Creates a directory.
+    ///
+    /// # Errors
+    /// The name exists, or the server refuses or does not answer.
+    pub async fn create_directory(&self, path: &str) -> Result<(), WorkspaceError> {
+        let open = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::NONE);
+        let created = self
+            .open(path, &OpenRequest { disposition: CreateDisposition::CREATE, ..open })
+            .await?;
+        self.on_handle(path, created.file_id, HandleOperation::Close).await.map(drop)
+    }
+
+    /// The names in a directory, with their kinds. Of a large one, only the first ones.
+    ///
+    /// # Errors
+    /// The server refuses or does not answer.
+    pub async fn list(&self, path: &str) -> Result<Vec<(String, FileKind)>, WorkspaceError> {
+        let open = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::READ_DATA);
+        let file_id = self.open(path, &open).await?.file_id;
+        let listing = self.on_handle(path, file_id, HandleOperation::List).await;
+        self.on_handle(path, file_id, HandleOperation::Close).await?;
+        let entries = match listing {
+            Ok(Response::QueryDirectory(listing)) => directory_entries(&listing.output).ok(),
+            // The root of a share may lack "." and "..".
+            Err(WorkspaceError::Refused(_, NtStatus::NO_SUCH_FILE | NtStatus::NO_MORE_FILES)) => {
+                Some(Vec::new())
+            }
+            Err(error) => return Err(error),
+            Ok(_) => None,
+        };
+        let entries = entries.ok_or_else(|| WorkspaceError::InvalidListing(path.to_owned()))?;
+        Ok(entries.into_iter().map(|entry| (entry.name, kind(entry.attributes))).collect())
+    }
+
+    /// Removes the directory of a history with everything in it.
+    ///
+    /// # Errors
+    /// The server refuses or does not answer.
+    pub async fn remove_tree(&self, path: &str) -> Result<(), WorkspaceError> {
+        let mut found = vec![(path.to_owned(), FileKind::Directory, 0)];
+        let mut next = 0;
+        while let Some((directory, kind, depth)) = found.get(next).cloned() {
+            next += 1;
+            if kind == FileKind::File {
+                continue;
+            }
+            for (name, kind) in self.list(&directory).await? {
+                // A name from the network must not lead out of the directory.
+                if depth == DEPTH_MAX || name.contains(['\\', '/']) {
+                    return Err(WorkspaceError::InvalidListing(directory));
+                }
+                found.push((format!("{directory}\\{name}"), kind, depth + 1));
+            }
+        }
+        for (path, kind, _) in found.iter().rev() {
+            let open = OpenRequest::plain(Path::default(), *kind, AccessMask::DELETE);
+            let file_id = self.open(path, &open).await?.file_id;
+            let deleted =
+                self.on_handle(path, file_id, HandleOperation::SetDeletePending(true)).await;
+            self.on_handle(path, file_id, HandleOperation::Close).await.and(deleted)?;
+        }
+        Ok(())
+    }
+
+    /// Tries the optional features in an empty directory, and leaves files there.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses a plain file.
+    pub async fn probe(&self, directory: &str) -> Result<Features, WorkspaceError> {
+        let file = OpenRequest {
+            disposition: CreateDisposition::OPEN_IF,
+            ..OpenRequest::plain(Path::default().join('a'), FileKind::File, AccessMask::WRITE_DATA)
+        };
+        let lease = |state| Caching::Lease { key: LeaseNumber(1), state, parent: None };
+        let durable =
+            |caching| OpenRequest { caching, durability: Durability::Durable, ..file.clone() };
+        let with_oplock =
+            self.try_open(directory, &durable(Caching::Oplock(LeaseState::RWH))).await?;
+        let with_lease = self.try_open(directory, &durable(lease(LeaseState::RWH))).await?;
+        let root = OpenRequest::plain(Path::default(), FileKind::Directory, AccessMask::READ_DATA);
+        let leased_root = self
+            .try_open(directory, &OpenRequest { caching: lease(LeaseState::RH), ..root })
+            .await?;
+        let stream =
+            OpenRequest { path: Path { stream: Some('s'), ..file.path.clone() }, ..file.clone() };
+        let streams = is_offered(self.try_open(directory, &stream).await)?;
+        let file_id = self.open(directory, &file).await?.file_id;
+        let link = HandleOperation::Link(Path::default().join('b'));
+        let hard_links = is_offered(self.on_handle(directory, file_id, link).await)?;
+        let zero = HandleOperation::Zero(Range { offset: 0, length: 1 });
+        let zero_data = is_offered(self.on_handle(directory, file_id, zero).await)?;
+        self.on_handle(directory, file_id, HandleOperation::Close).await?;
+        let is_leased = |open: &CreateResponse| {
+            open.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty())
+        };
+        Ok(Features {
+            oplocks: with_oplock.oplock_level == OplockLevel::BATCH,
+            leases: is_leased(&with_lease),
+            directory_leases: is_leased(&leased_root),
+            durable_handles: [with_oplock, with_lease]
+                .iter()
+                .any(|open| open.contexts.durable_v2.is_some()),
+            streams,
+            hard_links,
+            zero_data,
+        })
+    }
+
+    /// Opens and closes.
+    async fn try_open(
+        &self,
+        directory: &str,
+        open: &OpenRequest,
+    ) -> Result<CreateResponse, WorkspaceError> {
+        let opened = self.open(directory, open).await?;
+        self.on_handle(directory, opened.file_id, HandleOperation::Close).await?;
+        Ok(opened)
+    }
+
+    async fn open(
+        &self,
+        directory: &str,
+        open: &OpenRequest,
+    ) -> Result<CreateResponse, WorkspaceError> {
+        let request: CreateRequest = self.codec(directory).create(ClientId(0), HandleId(0), open);
+        match self.ask(directory, request.into()).await? {
+            Response::Create(opened) => Ok(opened),
+            _ => Err(WorkspaceError::NoAnswer(directory.to_owned())),
+        }
+    }
+
+    async fn on_handle(
+        &self,
+        path: &str,
+        file_id: FileId,
+        operation: HandleOperation,
+    ) -> Result<Response, WorkspaceError> {
+        self.ask(path, self.codec(path).on_handle(file_id, &operation)).await
+    }
+
+    fn codec(&self, directory: &str) -> Codec {
+        Codec::new(self.target, directory, 1)
+    }
+
+    async fn ask(&self, path: &str, request: Request) -> Result<Response, WorkspaceError> {
+        let limit = self.target.limits.response;
+        let patience = Patience { answer: limit, pending: limit, cancel: false };
+        match self.link.connection.ask(&request, self.link.envelope(), patience).await {
+            Ok((NtStatus::SUCCESS, response)) => Ok(response),
+            Ok((status, _)) => Err(WorkspaceError::Refused(path.to_owned(), status)),
+            Err(_) => Err(WorkspaceError::NoAnswer(path.to_owned())),
+        }
+    }
+}
+
+/// False if the server has refused the request.
+fn is_offered<T>(result: Result<T, WorkspaceError>) -> Result<bool, WorkspaceError> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(WorkspaceError::Refused(..)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

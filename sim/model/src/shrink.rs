@@ -1,0 +1,72 @@
+//! Cuts a history that has a violation down to a short one that still has one.
+
+use holdfast_proto::types::ShareAccess;
+
+use crate::history::{Command, History, Pace, Step};
+use crate::operation::{Caching, Durability, OpenRequest};
+use crate::player::Violation;
+
+/// The violation of the shortest history that was found in `attempts` calls of `play`.
+pub async fn shrink<F: Future<Output = Option<Violation>>>(
+    mut violation: Violation,
+    mut attempts: usize,
+    mut play: impl FnMut(History) -> F,
+) -> Violation {
+    let mut chunk = violation.history.steps.len().div_ceil(4);
+    while chunk > 0 {
+        let mut has_shrunk = false;
+        // From the end, so that a step goes before those that it depends on.
+        let mut end = violation.history.steps.len();
+        while end > 0 && attempts > 0 {
+            let start = end.saturating_sub(chunk);
+            let mut shorter = violation.history.clone();
+            shorter.steps.drain(start..end);
+            attempts -= 1;
+            let is_shorter =
+                |found: &Violation| found.history.steps.len() < violation.history.steps.len();
+            if let Some(found) = play(shorter).await.filter(is_shorter) {
+                violation = found;
+                has_shrunk = true;
+            }
+            end = start.min(violation.history.steps.len());
+        }
+        if chunk > 1 || !has_shrunk {
+            chunk /= 2;
+        }
+    }
+    for index in 0..violation.history.steps.len() {
+        for simplify in SIMPLIFICATIONS {
+            let mut simpler = violation.history.clone();
+            if let Some(Step::Act(_, command, pace)) = simpler.steps.get_mut(index) {
+                simplify(command, pace);
+            }
+            if attempts > 0 && simpler != violation.history {
+                attempts -= 1;
+                let is_no_longer =
+                    |found: &Violation| found.history.steps.len() <= violation.history.steps.len();
+                if let Some(found) = play(simpler).await.filter(is_no_longer) {
+                    violation = found;
+                }
+            }
+        }
+    }
+    violation
+}
+
+const SIMPLIFICATIONS: [fn(&mut Command, &mut Pace); 5] = [
+    |_, pace| *pace = Pace::Settle,
+    |command, _| change_open(command, |open| open.durability = Durability::Volatile),
+    |command, _| change_open(command, |open| open.caching = Caching::None),
+    |command, _| change_open(command, |open| open.delete_on_close = false),
+    |command, _| {
+        change_open(command, |open| {
+            open.share = ShareAccess::READ | ShareAccess::WRITE | ShareAccess::DELETE
+        })
+    },
+];
+
+fn change_open(command: &mut Command, change: fn(&mut OpenRequest)) {
+    if let Command::Open(_, open) = command {
+        change(open);
+    }
+}
