@@ -485,6 +485,14 @@ pub enum Event {
     Unsettled {
         what: String,
     },
+    /// The reference model has accepted a history with so many responses.
+    HistoryPassed {
+        operations: u64,
+    },
+    /// The reference model has rejected a history.
+    HistoryViolated {
+        dialogue: String,
+    },
     /// A fault began or ended.
     Fault {
         what: String,

@@ -22,7 +22,8 @@ pub const REPORT: &str = "report";
 const MARK: &str = "mark:";
 
 /// Counters of the clients' operations that were judged, cached ones included.
-const OPERATIONS: [&str; 12] = [
+const OPERATIONS: [&str; 13] = [
+    "operations_in_histories",
     "opens",
     "closes",
     "reads",
@@ -76,6 +77,10 @@ impl Counters {
             Event::Applied { .. } => self.add("storage_applied", 1),
             Event::Submitted { lease_held: false, .. } => self.add("submitted_after_freeze", 1),
             Event::BreakEnded { .. } => self.add("breaks_ended", 1),
+            Event::HistoryPassed { operations } => {
+                self.add("histories_passed", 1);
+                self.add("operations_in_histories", *operations);
+            }
             _ => {}
         }
     }

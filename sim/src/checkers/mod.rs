@@ -21,6 +21,7 @@ mod listings;
 mod locks;
 mod log_time;
 mod logons;
+mod model;
 mod progress;
 pub mod proofs;
 mod readable_log;
@@ -119,6 +120,7 @@ impl Checkers {
             Box::new(recorded_steps::RecordedSteps::default()),
             Box::new(recorded_first::RecordedFirst::default()),
             Box::new(stable_moves::StableMoves::default()),
+            Box::new(model::Model),
         ])
     }
 

@@ -12,6 +12,7 @@ pub struct Progress {
     ended: BTreeMap<ClientId, (bool, String)>,
     opens: u64,
     writes: u64,
+    histories: u64,
 }
 
 impl Checker for Progress {
@@ -27,6 +28,10 @@ impl Checker for Progress {
         let (client, event) = match event {
             Event::Client { client, event } => (client, event),
             Event::Unsettled { what } => return Err(what.clone()),
+            Event::HistoryPassed { .. } => {
+                self.histories += 1;
+                return Ok(());
+            }
             _ => return Ok(()),
         };
         match event {
@@ -45,7 +50,8 @@ impl Checker for Progress {
         if let Some((client, (_, why))) = stuck {
             return Err(format!("{client:?} had not finished {at:?} into the run: {why}"));
         }
-        if self.ended.is_empty() || self.opens == 0 || self.writes == 0 {
+        let has_worked = !self.ended.is_empty() && self.opens > 0 && self.writes > 0;
+        if !has_worked && self.histories == 0 {
             return Err(format!(
                 "{} clients came to an end, with {} opens and {} writes",
                 self.ended.len(),

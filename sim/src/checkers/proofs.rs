@@ -142,7 +142,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
 
 /// Checkers that report violations only in their own tests. A bug that would break their promise breaks another
 /// one first.
-pub const TESTED_ALONE: &[&str] = &["log time", "fresh ids", "stalls"];
+pub const TESTED_ALONE: &[&str] = &["log time", "fresh ids", "stalls", "model"];
 
 #[cfg(test)]
 mod tests {

@@ -40,7 +40,7 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 pub enum What {
-    /// Run many seeds, one process each
+    /// Run many seeds, one process each. Without --plan, some of them are then run with --histories
     Sweep(Sweep),
     /// Run one seed, or one plan
     Run(Run),
@@ -63,6 +63,9 @@ pub struct Source {
     /// A file with a plan, or with part of one: the rest is drawn from the seed
     #[arg(long = "plan", visible_alias = "scenario", value_name = "FILE")]
     pub file: Option<PathBuf>,
+    /// Let the clients play random histories, which the reference model judges
+    #[arg(long, conflicts_with = "file")]
+    pub histories: bool,
     /// With this bug planted
     #[arg(long, value_name = "BUG", value_parser = bug)]
     pub planted: Option<PlantedBug>,
@@ -78,7 +81,7 @@ pub struct One {
     pub source: Source,
 }
 
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub struct Sweep {
     /// How many seeds
     #[arg(long, default_value_t = 500)]

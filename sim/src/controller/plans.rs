@@ -30,7 +30,11 @@ impl Plans {
         if let Some(bug) = source.planted {
             words += &format!(" --planted {}", bug.name());
         }
-        let file = source.file.as_deref().map(PlanFile::read).transpose()?;
+        let mut file = source.file.as_deref().map(PlanFile::read).transpose()?;
+        if source.histories {
+            words += " --histories";
+            file = Some(PlanFile::new("--histories", "histories = true".to_owned()));
+        }
         Ok(Plans { file, planted: source.planted, words })
     }
 

@@ -19,6 +19,9 @@ use crate::report::{Counters, Report, exit};
 /// Interval between two lines about the progress.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
+/// One in so many seeds of a sweep is run with histories, too.
+const HISTORIES_ONE_IN: u64 = 10;
+
 /// Totals of a sweep.
 #[derive(Default)]
 struct Sum {
@@ -69,6 +72,21 @@ impl Ran {
 }
 
 pub fn run(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
+    let code = sweep(arguments)?;
+    if arguments.source.file.is_some() || arguments.source.histories {
+        return Ok(code);
+    }
+    let mut with_histories = arguments.clone();
+    with_histories.source.histories = true;
+    with_histories.seeds = arguments.seeds.div_ceil(HISTORIES_ONE_IN);
+    // Results and plans are kept by their seeds, which this part has in common with the first.
+    with_histories.resume = None;
+    with_histories.keep = arguments.keep.as_ref().map(|directory| directory.join("histories"));
+    println!("\nHistories for the reference model:");
+    Ok(code.max(sweep(&with_histories)?))
+}
+
+fn sweep(arguments: &Sweep) -> Result<u8, Box<dyn Error>> {
     let plans = Plans::new(&arguments.source)?;
     // Mistakes in the plan file are reported before anything is built.
     plans.plan(Some(arguments.from))?;

@@ -17,6 +17,13 @@ const TOLD: [(&str, &str); 5] = [
     ("reads", "reads checked"),
 ];
 
+/// The counters that replace reads and writes in a run with histories.
+const OF_HISTORIES: [(&str, &str); 3] = [
+    ("histories_passed", "histories passed"),
+    ("histories_undecided", "not decided"),
+    ("operations_in_histories", "operations judged"),
+];
+
 /// The result of a run in a sentence, and what to do next if a promise was broken.
 pub fn text(report: &Report) -> String {
     match report.violation.as_str() {
@@ -35,8 +42,11 @@ pub fn text(report: &Report) -> String {
 
 /// The most telling counters, separated by commas.
 pub fn counts(counters: &Counters) -> String {
-    let told = TOLD.map(|(name, shown)| format!("{} {shown}", counters.get(name)));
-    told.join(", ")
+    let (faults, work) = TOLD.split_at(3);
+    let work = if counters.get("histories_passed") > 0 { &OF_HISTORIES[..] } else { work };
+    let told =
+        faults.iter().chain(work).map(|(name, shown)| format!("{} {shown}", counters.get(name)));
+    told.collect::<Vec<_>>().join(", ")
 }
 
 /// The result of a run as a JSON object. Fields are only ever added.

@@ -76,7 +76,10 @@ impl PlanFile {
             (None, None) => return Err(format!("{} says no seed: say it with --seed", self.name)),
         };
         let faults = said.remove("faults");
-        let drawn = Plan::of(seed, planted);
+        let drawn = match said.get("histories").and_then(|value| value.get_ref().as_bool()) {
+            Some(true) => Plan::of(seed, planted).for_histories(),
+            Some(false) | None => Plan::of(seed, planted),
+        };
         let drawn_text = drawn.settings();
         let mut all = DeTable::parse(&drawn_text).map_err(|error| error.to_string())?.into_inner();
         lay_over(&mut all, &said);

@@ -9,6 +9,7 @@ mod extras;
 mod faults;
 pub mod file;
 mod fit;
+mod histories;
 pub mod sentences;
 mod situations;
 mod smaller;
@@ -113,6 +114,9 @@ pub struct Plan {
     pub planted: Option<PlantedBug>,
     pub nodes: u64,
     pub clients: u8,
+    /// Each client is a host that plays histories for the reference model, instead of the workload.
+    #[serde(default)]
+    pub histories: bool,
     #[serde(with = "words::TimersInFile")]
     pub timers: Timers,
     /// Timing of Raft, as an administrator may set it.
@@ -206,6 +210,7 @@ impl Plan {
             planted,
             nodes,
             clients,
+            histories: false,
             timers,
             elections: Elections::default(),
             handle_timeout_millis,

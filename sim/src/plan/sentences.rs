@@ -17,6 +17,9 @@ impl fmt::Display for Plan {
             time(self.faulty),
             time(self.calm)
         )?;
+        if self.histories {
+            writeln!(f, "Each client plays histories, which the reference model judges.")?;
+        }
         if let Some(bug) = self.planted {
             writeln!(f, "This mistake is planted: {}.", bug.name())?;
         }

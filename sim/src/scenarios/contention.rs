@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::initial_setup::set_up;
 use super::newcomer::wants_what_is_new;
-use super::{final_checks, view_recorder};
+use super::{final_checks, histories, view_recorder};
 use crate::clients::{Client, Surroundings};
 use crate::event::{Block, ClientEvent, ClientId, HandleId, Stamp};
 use crate::faults::{AtAnswer, Faults};
@@ -98,6 +98,7 @@ fn start_clients(
 ) -> (Vec<madsim::task::NodeId>, Vec<Run>) {
     let mut nodes = Vec::new();
     let mut runs = Vec::new();
+    let is_violated = Arc::default();
     for number in 0..world.plan.all_clients() {
         let sim = world
             .handle
@@ -106,7 +107,15 @@ fn start_clients(
             .ip(client_ip(number))
             .build();
         let (client, step) = (ClientId(number), Arc::<Mutex<String>>::default());
-        let ended = sim.spawn(Client::new(client, around.clone(), step.clone()).run());
+        let ended = match world.plan.histories {
+            true => sim.spawn(histories::play(
+                client,
+                around.clone(),
+                step.clone(),
+                Arc::clone(&is_violated),
+            )),
+            false => sim.spawn(Client::new(client, around.clone(), step.clone()).run()),
+        };
         nodes.push(sim.id());
         runs.push(Run { client, step, ended });
     }
@@ -130,7 +139,10 @@ async fn finish(world: &Arc<World>, around: &Arc<Surroundings>, runs: Vec<Run>) 
         }
     }
     if !recorder.is_over() {
-        world.storages.iter().for_each(|storage| look_at_storage(world, storage));
+        // Each history has read its own files.
+        if !world.plan.histories {
+            world.storages.iter().for_each(|storage| look_at_storage(world, storage));
+        }
         final_checks::wait(world).await;
     }
 }

@@ -44,8 +44,9 @@ pub async fn set_up(world: &Arc<World>) {
         replace: false,
     };
     let stranger = world.plan.extras.further.contains(&Role::Steals).then(|| user(STRANGER));
-    let is_probed = world.plan.extras.further.contains(&Role::Probes);
-    let ordinary = world.plan.volumes().filter(|_| is_probed).map(|volume| share(volume, false));
+    let needs_ordinary = world.plan.histories || world.plan.extras.further.contains(&Role::Probes);
+    let ordinary =
+        world.plan.volumes().filter(|_| needs_ordinary).map(|volume| share(volume, false));
     let shares = world.plan.volumes().map(|volume| share(volume, true)).chain(ordinary);
     for command in shares.chain([user(USER)]).chain(stranger) {
         loop {

@@ -2,6 +2,7 @@
 
 mod contention;
 mod final_checks;
+mod histories;
 mod initial_setup;
 mod newcomer;
 mod view_recorder;

@@ -1,0 +1,75 @@
+//! Plans in which the clients play histories that the reference model judges.
+
+use std::time::Duration;
+
+use holdfast_cluster::command::Timers;
+
+use super::{Fault, Plan};
+
+/// For how long clients begin new histories.
+const PLAYING: Duration = Duration::from_secs(10);
+/// Every timeout of the server. The model knows no time, so none may run out.
+const TIMEOUT_MILLIS: u64 = 3_600_000;
+/// Hosts that play histories. Each history has clients of its own.
+const HOSTS: u8 = 2;
+/// One in so many seeds has no faults, so that each answer is judged exactly.
+const HEALTHY_ONE_IN: u64 = 3;
+
+impl Plan {
+    /// The world and the faults of this plan, with clients that play histories.
+    pub(super) fn for_histories(mut self) -> Plan {
+        self.histories = true;
+        self.timers = Timers {
+            break_ack_millis: TIMEOUT_MILLIS,
+            break_ack_persistent_millis: TIMEOUT_MILLIS,
+            contender_wait_millis: TIMEOUT_MILLIS,
+            persistent_millis: TIMEOUT_MILLIS,
+            durable_millis: TIMEOUT_MILLIS,
+            durable_max_millis: TIMEOUT_MILLIS,
+        };
+        self.faulty = self.faulty.min(PLAYING);
+        // Leaves time to shrink a violation.
+        self.calm = Duration::from_secs(3_600);
+        self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
+        self.extras.further.clear();
+        // Delegation is known to give wrong answers. A plan file can switch it on.
+        self.extras.delegation = None;
+        let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
+        let end = self.faulty;
+        // The first version of the state machine has neither hard links nor today's renames.
+        self.faults.retain(|(at, fault)| {
+            !is_healthy && *at < end && !matches!(fault, Fault::Update { .. })
+        });
+        self.with_clients(HOSTS)
+    }
+
+    /// True if the storage may lose what was not made stable.
+    pub fn cuts_storage_power(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| matches!(fault, Fault::PowerCut { .. }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::PlanFile;
+    use super::*;
+
+    fn plan(text: &str, seed: u64) -> Plan {
+        PlanFile::new("plan.toml", text.to_owned()).plan(Some(seed), None).unwrap()
+    }
+
+    #[test]
+    fn a_plan_with_histories_is_read_back_as_it_was() {
+        for seed in 0..30 {
+            let plan = plan("histories = true", seed);
+            assert_eq!(plan, Plan::of(seed, None).for_histories());
+            assert_eq!(self::plan(&plan.to_toml(), seed), plan);
+        }
+    }
+
+    #[test]
+    fn a_file_can_switch_delegation_on_for_histories() {
+        let plan = plan("histories = true\n[extras]\ndelegation = \"10ms\"", 1);
+        assert_eq!(plan.extras.delegation, Some(Duration::from_millis(10)));
+    }
+}

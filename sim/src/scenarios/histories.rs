@@ -1,0 +1,109 @@
+//! Each client host plays random histories, which the reference model judges. Meanwhile the faults of the plan strike.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use holdfast_model::campaign::Campaign;
+use holdfast_model::deviation::Tolerances;
+use holdfast_model::history::{Features, Mode, generate};
+use holdfast_model::player::{Doubt, Limits, Share, Target, Verdict, Workspace, WorkspaceError};
+use holdfast_proto::types::VolumeId;
+use madsim::rand::RngCore;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::clients::{PASSWORD, SMB_PORT, Surroundings, USER, ordinary_share_of, share_of};
+use crate::event::{ClientEvent, ClientId, Event};
+use crate::plan::Plan;
+use crate::world::address::node_ip;
+
+const START_POLL: Duration = Duration::from_millis(50);
+/// Histories that are played to shrink a violation.
+const SHRINK_ATTEMPTS: usize = 80;
+/// Plays histories until the faults have ended. `is_violated` is set by the first host that finds a violation.
+pub async fn play(
+    host: ClientId,
+    around: Arc<Surroundings>,
+    step: Arc<Mutex<String>>,
+    is_violated: Arc<AtomicBool>,
+) {
+    *step.lock() = "playing a history".to_owned();
+    // A host does not report a regular end, which would be timed. Each history limits its own waits.
+    if let Err(error) = play_all(host, &around, &is_violated).await {
+        around.recorder.client(host, ClientEvent::Done { finished: false, why: error.to_string() });
+    }
+}
+
+async fn play_all(
+    host: ClientId,
+    around: &Surroundings,
+    is_violated: &AtomicBool,
+) -> Result<(), WorkspaceError> {
+    let plan = &around.plan;
+    let recorder = &around.recorder;
+    let tolerances = Tolerances { failures: !plan.faults.is_empty(), ..Tolerances::of_holdfast() };
+    let campaign = Campaign::new(target(plan), tolerances, format!("host{}", host.0));
+    let topology = campaign.topology(Features::ALL);
+    // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
+    for node in (0..plan.nodes as usize).filter(|_| plan.faults.is_empty()) {
+        while Workspace::connect(&campaign.target, node, 0).await.is_err() {
+            sleep(START_POLL).await;
+        }
+    }
+    campaign.create_directory().await?;
+    for number in 0u64.. {
+        // Each host plays at least one history, whatever the faults leave of the time.
+        if number > 0 && around.is_calm() || is_violated.load(Ordering::Relaxed) {
+            break;
+        }
+        let seed = plan.seed.wrapping_shl(24) | u64::from(host.0) << 16 | number;
+        let outcome = campaign.play(&generate(seed, Mode::of_seed(seed), &topology)).await?;
+        recorder.count("connections_failed", outcome.failures as u64);
+        match outcome.verdict {
+            Verdict::Passed => {
+                recorder.record(Event::HistoryPassed { operations: outcome.operations as u64 })
+            }
+            Verdict::Undecided(Doubt::NoSession(error)) => return Err(error.into()),
+            Verdict::Undecided(doubt) => {
+                println!("# a history is not decided: {doubt}");
+                recorder.count("histories_undecided", 1);
+            }
+            Verdict::Violated(violation) => {
+                if !is_violated.swap(true, Ordering::Relaxed) {
+                    let dialogue = campaign.shrink(violation, SHRINK_ATTEMPTS).await.dialogue;
+                    // The report has only one line.
+                    print!("{dialogue}");
+                    recorder.record(Event::HistoryViolated { dialogue });
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn target(plan: &Plan) -> Target {
+    let mut shares = vec![Share { name: share_of(VolumeId(1)), continuously_available: true }];
+    // Other shares may lose acknowledged changes at a power cut, which the model does not describe.
+    if !plan.cuts_storage_power() {
+        shares.push(Share { name: ordinary_share_of(VolumeId(1)), continuously_available: false });
+    }
+    Target {
+        nodes: (1..=plan.nodes).map(|node| SocketAddr::new(node_ip(node), SMB_PORT)).collect(),
+        shares,
+        user: USER.to_owned(),
+        domain: String::new(),
+        password: PASSWORD.to_owned(),
+        fill_random: |bytes| madsim::rand::thread_rng().fill_bytes(bytes),
+        limits: Limits {
+            grace: Duration::from_millis(30),
+            response: if plan.faults.is_empty() {
+                Duration::from_secs(5)
+            } else {
+                plan.workload.patience
+            },
+            history: Duration::from_secs(100),
+        },
+    }
+}
