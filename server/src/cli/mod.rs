@@ -40,12 +40,15 @@ mod session;
 mod settings;
 mod share;
 mod share_access;
+mod share_address;
 mod status;
 mod status_warnings;
+mod stop_signal;
 mod token;
 mod usage_hints;
 mod user;
 mod user_import;
+mod verify;
 mod why;
 #[cfg(test)]
 mod wrong_usages_tests;
@@ -148,6 +151,9 @@ enum Command {
     /// Measure how fast a share is, on this cluster or any other SMB 3 server
     #[command(long_about = bench::LONG_ABOUT, after_help = bench::AFTER_HELP)]
     Bench(bench::BenchArguments),
+    /// Test whether every answer of a share is right, on this cluster or any other SMB 3 server
+    #[command(long_about = verify::LONG_ABOUT, after_help = verify::AFTER_HELP)]
+    Verify(verify::VerifyArguments),
     /// Print a script that lets a shell complete commands
     #[command(after_help = packaging::COMPLETIONS_HELP)]
     Completions(packaging::CompletionsArguments),
@@ -173,7 +179,11 @@ pub fn main() -> ExitCode {
     // These clean up before they end.
     let cleans_up = matches!(
         command,
-        Command::Dev(_) | Command::Chaos(_) | Command::Serve(_) | Command::Bench(_)
+        Command::Dev(_)
+            | Command::Chaos(_)
+            | Command::Serve(_)
+            | Command::Bench(_)
+            | Command::Verify(_)
     );
     if !cleans_up {
         end_with_the_reader();
@@ -203,10 +213,11 @@ pub fn main() -> ExitCode {
         Command::ManPages(arguments) => {
             packaging::write_man_pages(&arguments, Arguments::command())
         }
-        // The exit status of these two depends on what they find.
+        // The exit status of these depends on what they find.
         Command::Status(arguments) if arguments.check => return health::run(&arguments.node),
         Command::Status(arguments) => status::run(arguments),
         Command::Doctor(arguments) => return doctor::run(&arguments),
+        Command::Verify(arguments) => return verify::run(&arguments),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -26,6 +26,7 @@ pub struct SizeLimit {
 
 impl SizeLimit {
     pub const CONFIGURATION: SizeLimit = SizeLimit { kind: "a configuration file", bytes: 1 << 20 };
+    pub const DIALOGUE: SizeLimit = SizeLimit { kind: "a dialogue", bytes: 1 << 20 };
     pub const PLAN: SizeLimit = SizeLimit { kind: "a plan", bytes: 1 << 20 };
     /// About twice the export of the most users that a cluster holds, and less than an admin message.
     pub const SETTINGS: SizeLimit = SizeLimit { kind: "a settings file", bytes: 60 << 20 };

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use super::target::Server;
+use crate::cli::share_address::Server;
 use crate::host::clock::HostClock;
 use crate::host::random::HostRandom;
 

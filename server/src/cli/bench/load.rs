@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::client::RequestError;
 use super::latencies::Latencies;
-use super::stop::Stop;
+use crate::cli::stop_signal::Stop;
 
 /// Operations that were carried out.
 pub struct Load {
@@ -102,7 +102,7 @@ async fn joined(mut tasks: JoinSet<Result<(), RequestError>>) -> Result<(), Requ
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::target::Server;
+    use crate::cli::share_address::Server;
 
     fn run<T>(work: impl Future<Output = T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -13,9 +13,9 @@ use super::lease_breaks::Until;
 use super::load::Load;
 use super::opens::Handle;
 use super::progress::Progress;
-use super::stop::Stop;
-use super::target::Server;
 use super::{lease_breaks, listings, opens, reconnects, transfers};
+use crate::cli::share_address::Server;
+use crate::cli::stop_signal::Stop;
 
 /// What can be measured. The names are arguments and fields of the JSON output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

@@ -11,8 +11,6 @@ mod opens;
 mod progress;
 mod reconnects;
 mod report;
-mod stop;
-mod target;
 mod transfers;
 
 use std::io::Write;
@@ -24,13 +22,13 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
 use tokio::time::{Instant, sleep};
 
+use super::share_address::{self, ShareAddress};
+use super::stop_signal::Stop;
 use super::{CommandResult, argument_values, password};
 use client::{Account, Client, RequestError, new_guid};
 use folder::Folder;
 use measurement::{Bench, Measured, Measurement, NoFigures};
 use progress::Progress;
-use stop::Stop;
-use target::Target;
 
 pub const LONG_ABOUT: &str = "Measure how fast a share is, on this cluster or any other SMB 3 server.\n\n\
     Clients in this program log on, work on the share at the same time, and measure rates and latencies. They work in \
@@ -69,10 +67,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub struct BenchArguments {
     /// Server and share, such as //files.example.org/projects. Clients are spread over several servers, given as a
     /// list (//node1,node2/projects) or one after the other
-    #[arg(required = true, value_name = "//SERVER[:PORT]/SHARE", value_parser = Target::parse)]
-    share: Vec<Target>,
+    #[arg(required = true, value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
+    share: Vec<ShareAddress>,
     /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
-    #[arg(long, value_name = "NAME", value_parser = user)]
+    #[arg(long, value_name = "NAME", value_parser = share_address::user)]
     user: String,
     /// Number of clients that work at the same time
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=CLIENTS_MAX))]
@@ -103,17 +101,6 @@ pub struct BenchArguments {
     json: bool,
 }
 
-/// Parses the name of a user. Other programs accept the password behind it.
-fn user(text: &str) -> Result<String, String> {
-    match text {
-        "" => Err("name a user of the server".to_owned()),
-        _ if text.contains('%') => Err("write the name alone: holdfast asks for the password, or \
-                                        reads it as one line from standard input"
-            .to_owned()),
-        _ => Ok(text.to_owned()),
-    }
-}
-
 fn duration(text: &str) -> Result<Duration, String> {
     let decimal = text.strip_suffix('s').unwrap_or(text).parse::<f64>().ok();
     let seconds = match decimal {
@@ -141,7 +128,7 @@ fn size(text: &str) -> Result<u32, String> {
 }
 
 pub fn run(arguments: BenchArguments) -> CommandResult {
-    let target = Target::join(arguments.share.clone())?;
+    let target = ShareAddress::join(arguments.share.clone())?;
     let password = password::read(&arguments.user)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let done = runtime.block_on(measure(&arguments, target, password));
@@ -150,7 +137,11 @@ pub fn run(arguments: BenchArguments) -> CommandResult {
     done
 }
 
-async fn measure(arguments: &BenchArguments, target: Target, password: String) -> CommandResult {
+async fn measure(
+    arguments: &BenchArguments,
+    target: ShareAddress,
+    password: String,
+) -> CommandResult {
     let stop = Stop::on_signals()?;
     let account = Account {
         user: arguments.user.clone(),
@@ -328,11 +319,5 @@ mod tests {
         for wrong in ["", "k", "9m", "100", "1g", "5000m"] {
             assert!(size(wrong).is_err(), "{wrong}");
         }
-    }
-
-    #[test]
-    fn a_user_is_named_without_the_password() {
-        assert_eq!(user("OFFICE\\jane"), Ok("OFFICE\\jane".to_owned()));
-        assert!(user("jane%secret").unwrap_err().contains("asks for the password"));
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::client::{Client, RequestError, creating, new_guid};
 use super::load::{each, repeat};
 use super::measurement::{Bench, Clients, Figures, Measured};
-use super::stop::Stop;
+use crate::cli::stop_signal::Stop;
 use crate::host::random::HostRandom;
 
 /// Requests that a client has on the way at the same time, as clients do when they copy a file.

@@ -1,4 +1,4 @@
-//! The servers and the share that are measured, as users write them: `//SERVER[:PORT]/SHARE`.
+//! Servers, share and user as people write them for a client: `//SERVER[:PORT]/SHARE`.
 
 use std::fmt;
 
@@ -25,14 +25,14 @@ impl fmt::Display for Server {
 
 /// A share, and the servers that offer it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Target {
+pub struct ShareAddress {
     pub servers: Vec<Server>,
     pub share: String,
 }
 
-impl Target {
+impl ShareAddress {
     /// Parses `//SERVER[:PORT][,SERVER[:PORT]...]/SHARE`. Backslashes and `smb://` are accepted, too.
-    pub fn parse(text: &str) -> Result<Target, String> {
+    pub fn parse(text: &str) -> Result<ShareAddress, String> {
         let usage = || {
             "write server and share as //SERVER/SHARE, or //SERVER:PORT/SHARE, such as \
              //files.example.org/projects"
@@ -49,11 +49,11 @@ impl Target {
             return Err("name the share alone, without a folder in it".to_owned());
         }
         let servers = servers.split(',').map(server).collect::<Result<_, _>>()?;
-        Ok(Target { servers, share: share.to_owned() })
+        Ok(ShareAddress { servers, share: share.to_owned() })
     }
 
     /// Combines what was given several times. All must name one share.
-    pub fn join(targets: Vec<Target>) -> Result<Target, String> {
+    pub fn join(targets: Vec<ShareAddress>) -> Result<ShareAddress, String> {
         let mut targets = targets.into_iter();
         let mut joined = targets.next().ok_or("name a server and a share")?;
         for other in targets {
@@ -67,6 +67,17 @@ impl Target {
             joined.servers.extend(other.servers);
         }
         Ok(joined)
+    }
+}
+
+/// Parses the name of a user. Other programs accept the password behind it.
+pub fn user(text: &str) -> Result<String, String> {
+    match text {
+        "" => Err("name a user of the server".to_owned()),
+        _ if text.contains('%') => Err("write the name alone: holdfast asks for the password, or \
+                                        reads it as one line from standard input"
+            .to_owned()),
+        _ => Ok(text.to_owned()),
     }
 }
 
@@ -94,7 +105,7 @@ mod tests {
     use super::*;
 
     fn shown(text: &str) -> String {
-        let Target { servers, share } = Target::parse(text).unwrap();
+        let ShareAddress { servers, share } = ShareAddress::parse(text).unwrap();
         let servers: Vec<String> = servers.iter().map(Server::to_string).collect();
         format!("{} {share}", servers.join(" "))
     }
@@ -110,17 +121,25 @@ mod tests {
         for wrong in
             ["files", "/files/x", "//files", "//files/", "///x", "//a:0/x", "//a:b/x", "//a,/x"]
         {
-            assert!(Target::parse(wrong).is_err(), "{wrong}");
+            assert!(ShareAddress::parse(wrong).is_err(), "{wrong}");
         }
-        assert!(Target::parse("//files/projects/plans").unwrap_err().contains("without a folder"));
+        assert!(
+            ShareAddress::parse("//files/projects/plans").unwrap_err().contains("without a folder")
+        );
     }
 
     #[test]
     fn several_servers_offer_one_share() {
-        let target = |text| Target::parse(text).unwrap();
-        let joined = Target::join(vec![target("//a/x"), target("//b,c/X")]).unwrap();
+        let target = |text| ShareAddress::parse(text).unwrap();
+        let joined = ShareAddress::join(vec![target("//a/x"), target("//b,c/X")]).unwrap();
         assert_eq!((joined.servers.len(), joined.share.as_str()), (3, "x"));
-        let error = Target::join(vec![target("//a/x"), target("//b/y")]).unwrap_err();
+        let error = ShareAddress::join(vec![target("//a/x"), target("//b/y")]).unwrap_err();
         assert!(error.contains("\"y\" is not \"x\""), "{error}");
+    }
+
+    #[test]
+    fn a_user_is_named_without_the_password() {
+        assert_eq!(user("OFFICE\\jane"), Ok("OFFICE\\jane".to_owned()));
+        assert!(user("jane%secret").unwrap_err().contains("asks for the password"));
     }
 }

@@ -1,4 +1,4 @@
-//! Ends the measurements early: after Ctrl-C, SIGTERM or SIGHUP, or once nobody reads the output.
+//! Ends a command that must clean up: after Ctrl-C, SIGTERM or SIGHUP, or once nobody reads the output.
 
 use std::io;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Time for a measurement to end in order.
+/// Time for running work to end in order.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Counts requests to stop. Clones share the count.
@@ -48,7 +48,7 @@ impl Stop {
         self.wait_for(1).await;
     }
 
-    /// Waits until the measurement that runs had enough time to end in order.
+    /// Waits until the running work had enough time to end in order.
     pub async fn overdue(&self) {
         self.wait_for(1).await;
         tokio::select! {

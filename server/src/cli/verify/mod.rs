@@ -1,0 +1,258 @@
+//! `holdfast verify`: whether a server behaves like one SMB server, judged by the reference model.
+
+mod report;
+mod setup;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Args, ValueEnum};
+use holdfast_cluster::ports::Random;
+use holdfast_model::campaign::Campaign;
+use holdfast_model::deviation::Deviation;
+use holdfast_model::history::{History, Mode, Topology, generate};
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::share_address::{self, ShareAddress};
+use super::stop_signal::Stop;
+use super::{argument_values, password};
+use crate::host::random::HostRandom;
+use crate::input::{self, SizeLimit};
+use report::Tally;
+
+pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \
+    other SMB 3 server.\n\n\
+    Several clients play random histories of opens, writes, locks, renames, lease breaks and reconnects, through all \
+    servers that you name. A model of [MS-FSA] and [MS-SMB2] judges each answer. A wrong one is shrunk to a short \
+    dialogue, which --dialogue plays again. Features that the server lacks are named and left out.\n\n\
+    The clients work in a new directory of the share, holdfast-verify-..., which is deleted in the end, also after \
+    Ctrl-C. The password is asked for, or read as one line from standard input.";
+
+pub const AFTER_HELP: &str = "Exit status:\n  \
+    0  every history has passed\n  \
+    1  an answer was wrong\n  \
+    2  the arguments are wrong\n  \
+    3  not decided: no wrong answer was seen, but a history could not be played or judged\n\n\
+    Examples:\n  \
+    holdfast verify //node1,node2,node3/projects --user jane\n  \
+    holdfast verify //node1,node2,node3/projects --user jane --failures --seconds 10m\n  \
+    holdfast verify //old-server/projects --user jane --dialogue violation.txt < password-file";
+
+const VIOLATED: u8 = 1;
+const NOT_DECIDED: u8 = 3;
+/// Histories that are played to shrink a violation.
+const SHRINK_ATTEMPTS: usize = 150;
+/// Time between two lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Time for deleting the directory that cannot be interrupted. People often press Ctrl-C several times.
+const CLEANUP_MIN: Duration = Duration::from_secs(3);
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// What to verify, and how.
+#[derive(Args)]
+pub struct VerifyArguments {
+    /// Server and share, such as //files.example.org/projects. Name all nodes of a cluster as a list
+    /// (//node1,node2/projects)
+    #[arg(value_name = "//SERVER[:PORT]/SHARE", value_parser = ShareAddress::parse)]
+    share: ShareAddress,
+    /// User who logs on: NAME or DOMAIN\NAME. The password is asked for, or read from standard input
+    #[arg(long, value_name = "NAME", value_parser = share_address::user)]
+    user: String,
+    /// A further share of the same directory, which some clients use
+    #[arg(long, value_name = "NAME")]
+    second_share: Option<String>,
+    /// Work beneath this directory of the share. It must exist and be empty
+    #[arg(long, value_name = "PATH")]
+    directory: Option<String>,
+    /// Number of histories [default: 200, or as many as fit into --seconds]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    histories: Option<u64>,
+    /// Begin no history after this time, such as 90 or 10m
+    #[arg(long, value_name = "TIME", value_parser = argument_values::seconds)]
+    seconds: Option<u64>,
+    /// The seed of the first history; each further one has the next [default: a random one]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Play only histories of this kind [default: stepwise and concurrent in turn]
+    #[arg(long, value_enum)]
+    mode: Option<ModeName>,
+    /// Number of histories that are played at the same time
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
+    jobs: u64,
+    /// Nodes and connections may fail meanwhile. Clients then go to the next node and reclaim their opens
+    #[arg(long)]
+    failures: bool,
+    /// Tolerate a known deviation from the specification, besides those of Holdfast. Can be a list
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = deviation_parser())]
+    allow: Vec<Deviation>,
+    /// Play the dialogue in this file, instead of random histories. Can be given several times
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["histories", "seconds", "seed", "mode"])]
+    dialogue: Vec<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum ModeName {
+    /// Each request is sent when the server has answered all that it can
+    Stepwise,
+    /// Requests overlap
+    Concurrent,
+}
+
+fn deviation_parser() -> impl TypedValueParser<Value = Deviation> {
+    let foreign =
+        Deviation::ALL.iter().filter(|deviation| !Deviation::OF_HOLDFAST.contains(deviation));
+    let values =
+        foreign.map(|deviation| PossibleValue::new(deviation.name()).help(deviation.behaviour()));
+    PossibleValuesParser::new(values).try_map(|name| name.parse::<Deviation>())
+}
+
+/// The histories that are to be played, each with its name for the report.
+enum Script {
+    Dialogues(Vec<(String, History)>),
+    Random { first_seed: u64, count: u64, mode: Option<ModeName> },
+}
+
+impl Script {
+    fn of(arguments: &VerifyArguments) -> Result<Script, Error> {
+        if arguments.dialogue.is_empty() {
+            return Ok(Script::Random {
+                first_seed: arguments.seed.unwrap_or_else(|| HostRandom.next_u64() >> 32),
+                count: arguments.histories.unwrap_or(if arguments.seconds.is_some() {
+                    u64::MAX
+                } else {
+                    200
+                }),
+                mode: arguments.mode,
+            });
+        }
+        let read = |path: &PathBuf| -> Result<History, Error> {
+            Ok(input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
+        };
+        let named = |path: &PathBuf| match read(path) {
+            Ok(history) => Ok((path.display().to_string(), history)),
+            Err(error) => Err(format!("{}: {error}", path.display())),
+        };
+        Ok(Script::Dialogues(arguments.dialogue.iter().map(named).collect::<Result<_, _>>()?))
+    }
+
+    /// None after the last one.
+    fn history(&self, number: u64, topology: &Topology) -> Option<(String, History)> {
+        match self {
+            Script::Dialogues(dialogues) => dialogues.get(usize::try_from(number).ok()?).cloned(),
+            Script::Random { count, .. } if number >= *count => None,
+            Script::Random { first_seed, mode, .. } => {
+                let seed = first_seed.wrapping_add(number);
+                let mode = match mode {
+                    None => Mode::of_seed(seed),
+                    Some(ModeName::Stepwise) => Mode::Stepwise,
+                    Some(ModeName::Concurrent) => Mode::Concurrent,
+                };
+                Some((format!("seed {seed}"), generate(seed, mode, topology)))
+            }
+        }
+    }
+}
+
+pub fn run(arguments: &VerifyArguments) -> ExitCode {
+    let verified = Script::of(arguments).and_then(|script| {
+        let password = password::read(&arguments.user)?;
+        super::block_on(verify(arguments, password, &script))
+    });
+    match verified {
+        Ok(tally) if tally.violation.is_some() => ExitCode::from(VIOLATED),
+        Ok(tally) if tally.has_passed() => ExitCode::SUCCESS,
+        Ok(_) => ExitCode::from(NOT_DECIDED),
+        Err(error) => {
+            eprintln!("holdfast: {error}");
+            ExitCode::from(NOT_DECIDED)
+        }
+    }
+}
+
+async fn verify(
+    arguments: &VerifyArguments,
+    password: String,
+    script: &Script,
+) -> Result<Tally, Error> {
+    let stop = Stop::on_signals()?;
+    let campaign = tokio::select! {
+        campaign = setup::campaign(arguments, password) => campaign?,
+        () = stop.requested() => return Err("interrupted".into()),
+    };
+    let created = campaign.create_directory().await;
+    created.map_err(|error| format!("{error}; name a share and a user with write access"))?;
+    let tally = tokio::select! {
+        tally = judge(arguments, &campaign, script, &stop) => tally,
+        () = stop.overdue() => Err("interrupted".into()),
+    };
+    let removed = tokio::select! {
+    removed = campaign.remove_directory() => removed.map_err(|error| error.to_string()),
+    () = async { sleep(CLEANUP_MIN).await; stop.again().await } => Err("interrupted".to_owned()),
+    };
+    if let Err(error) = removed {
+        eprintln!(
+            "holdfast: the directory \"{}\" remains in the share ({error}); delete it",
+            campaign.directory()
+        );
+    }
+    tally
+}
+
+/// Plays the script until its end or its first violation, and prints the result.
+async fn judge(
+    arguments: &VerifyArguments,
+    campaign: &Campaign,
+    script: &Script,
+    stop: &Stop,
+) -> Result<Tally, Error> {
+    let topology = campaign.probe().await?;
+    report::print(&report::introduction(&topology), stop);
+    let begun = Instant::now();
+    let tally = Mutex::new(Tally::default());
+    let next = AtomicU64::new(0);
+    let is_late = || arguments.seconds.is_some_and(|seconds| begun.elapsed().as_secs() >= seconds);
+    let job = || async {
+        while !is_late()
+            && !stop.is_requested()
+            && !tally.lock().is_final()
+            && let Some((name, history)) =
+                script.history(next.fetch_add(1, Ordering::Relaxed), &topology)
+        {
+            let outcome = campaign.play(&history).await;
+            if let Some(line) = tally.lock().add(name, outcome) {
+                report::print(&line, stop);
+            }
+        }
+    };
+    let progress = async {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            report::print(&tally.lock().counts(begun.elapsed()), stop);
+        }
+    };
+    tokio::select! {
+        _ = futures::future::join_all((0..arguments.jobs).map(|_| job())) => {}
+        () = progress => {}
+    }
+    let mut tally = tally.into_inner();
+    tally.is_interrupted = stop.is_requested();
+    report::print(&tally.counts(begun.elapsed()), stop);
+    if let (Script::Random { .. }, Some((name, violation))) = (script, &mut tally.violation) {
+        report::print(
+            &format!("The history of {name} has a wrong answer. Shrinking it; Ctrl-C ends that."),
+            stop,
+        );
+        tokio::select! {
+            shrunk = campaign.shrink(violation.clone(), SHRINK_ATTEMPTS) => *violation = shrunk,
+            () = stop.requested() => {}
+        }
+    }
+    report::print(&tally.verdict(&campaign.tolerances), stop);
+    Ok(tally)
+}

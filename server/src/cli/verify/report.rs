@@ -1,0 +1,150 @@
+//! Counts the verdicts of histories, and words the result.
+
+use std::io::Write;
+use std::time::Duration;
+
+use holdfast_model::deviation::Tolerances;
+use holdfast_model::history::Topology;
+use holdfast_model::player::{Doubt, Outcome, Verdict, Violation, WorkspaceError};
+
+use crate::cli::stop_signal::Stop;
+
+/// Prints a line. Without a reader, it is of no use to go on.
+pub fn print(line: &str, stop: &Stop) {
+    if writeln!(std::io::stdout(), "{line}").is_err() {
+        stop.request();
+    }
+}
+
+/// What the server lacks.
+pub fn introduction(topology: &Topology) -> String {
+    let features = topology.features;
+    let offers = [
+        (features.oplocks, "oplocks"),
+        (features.leases, "leases"),
+        (features.directory_leases, "directory leases"),
+        (features.durable_handles, "durable handles"),
+        (topology.shares.contains(&true), "persistent handles"),
+        (features.streams, "named streams"),
+        (features.hard_links, "hard links"),
+        (features.zero_data, "FSCTL_SET_ZERO_DATA"),
+    ];
+    let missing: Vec<&str> =
+        offers.iter().filter(|(is_offered, _)| !is_offered).map(|(_, name)| *name).collect();
+    match missing.is_empty() {
+        true => "The server offers every feature that histories use.".to_owned(),
+        false => format!("Not offered, and not tested: {}.", missing.join(", ")),
+    }
+}
+
+#[derive(Default)]
+pub struct Tally {
+    passed: u64,
+    undecided: u64,
+    operations: usize,
+    failed_connections: usize,
+    /// The server has refused what each history needs, or is gone.
+    is_unusable: bool,
+    pub is_interrupted: bool,
+    /// The first violation, with the name of its history.
+    pub violation: Option<(String, Violation)>,
+}
+
+impl Tally {
+    /// Counts a history. Returns the line about one that was not decided.
+    pub fn add(
+        &mut self,
+        name: String,
+        outcome: Result<Outcome, WorkspaceError>,
+    ) -> Option<String> {
+        let reason = match outcome {
+            Ok(Outcome { verdict, operations, failures }) => {
+                self.operations += operations;
+                self.failed_connections += failures;
+                match verdict {
+                    Verdict::Passed => {
+                        self.passed += 1;
+                        return None;
+                    }
+                    Verdict::Violated(violation) => {
+                        self.violation.get_or_insert((name, violation));
+                        return None;
+                    }
+                    Verdict::Undecided(doubt) => {
+                        self.is_unusable |= matches!(doubt, Doubt::NoSession(_));
+                        doubt.to_string()
+                    }
+                }
+            }
+            Err(error) => {
+                self.is_unusable = true;
+                error.to_string()
+            }
+        };
+        self.undecided += 1;
+        Some(format!("The history of {name} is not decided: {reason}."))
+    }
+
+    /// True if further histories are of no use.
+    pub fn is_final(&self) -> bool {
+        self.violation.is_some() || self.is_unusable
+    }
+
+    pub fn has_passed(&self) -> bool {
+        self.violation.is_none() && self.undecided == 0 && self.passed > 0 && !self.is_interrupted
+    }
+
+    pub fn counts(&self, elapsed: Duration) -> String {
+        format!(
+            "{} s: {} histories passed, {} not decided; {} operations judged, {} connections failed.",
+            elapsed.as_secs(),
+            self.passed,
+            self.undecided,
+            self.operations,
+            self.failed_connections
+        )
+    }
+
+    pub fn verdict(&self, tolerances: &Tolerances) -> String {
+        let Some((name, violation)) = &self.violation else {
+            return match self.has_passed() {
+                true => "Passed: every answer was right.",
+                false => "Not decided: no answer was wrong, but not every history was judged.",
+            }
+            .to_owned();
+        };
+        let advice = match violation.known_deviation(tolerances) {
+            Some(deviation) => format!(
+                "This is a known deviation from {}. {} To tolerate it, add --allow {deviation}",
+                deviation.section(),
+                deviation.behaviour()
+            ),
+            None => {
+                "To play this dialogue again, save it and name the file with --dialogue".to_owned()
+            }
+        };
+        format!("\n{}\nViolated, in the history of {name}. {advice}.", violation.dialogue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome(verdict: Verdict) -> Result<Outcome, WorkspaceError> {
+        Ok(Outcome { verdict, operations: 10, failures: 0 })
+    }
+
+    #[test]
+    fn one_history_that_was_not_decided_prevents_a_pass() {
+        let mut tally = Tally::default();
+        assert!(!tally.has_passed());
+        assert_eq!(tally.add("seed 1".to_owned(), outcome(Verdict::Passed)), None);
+        assert!(tally.has_passed());
+        let line =
+            tally.add("seed 2".to_owned(), outcome(Verdict::Undecided(Doubt::TooManyStates)));
+        assert!(line.unwrap().contains("seed 2 is not decided"));
+        assert!(!tally.has_passed() && !tally.is_final());
+        assert!(tally.verdict(&Tolerances::default()).starts_with("Not decided"));
+    }
+}
