@@ -30,11 +30,11 @@ pub enum Rejection {
 /// Whether the server owes its clients a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Activity {
-    /// It has sent everything.
+    /// The server has sent everything.
     Idle,
-    /// It may send more, but need not.
+    /// The server may send more, but need not.
     Uncertain,
-    /// It must send more.
+    /// The server must send more.
     Busy,
 }
 

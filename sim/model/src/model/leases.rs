@@ -48,7 +48,7 @@ pub(super) enum Delivery {
 /// Which breaks a request waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wait {
-    /// Those of leases with WRITE, whose clients may have newer data.
+    /// Breaks of leases with WRITE, whose clients may have newer data.
     ForWrite,
     ForAll,
 }

@@ -17,7 +17,7 @@ const ALTERNATIVES_MAX: usize = 8;
 pub struct Violation {
     /// The steps that were played until then.
     pub history: History,
-    /// Those steps with the server's messages as comments, and the model's messages beside the wrong one.
+    /// The steps with the server's messages as comments, and the model's messages beside the wrong one.
     pub dialogue: String,
     /// What the judge has rejected. None if no state could explain it.
     events: Option<Vec<Event>>,
