@@ -44,6 +44,15 @@ impl Step<'_> {
             Some(link) => (link, self.open_existing(&creation, link)?),
             None => (self.create_file(&creation, parent)?, CreateAction::Created),
         };
+        // A node may fail after it has changed the storage, and before the open exists.
+        if self.tolerances.failures
+            && action != CreateAction::Opened
+            && self.may_be_lost(client)
+            && self.may()
+        {
+            self.end_checks()?;
+            return refuse(NtStatus::CANCELLED);
+        }
         let file = self.tree.links[&link].file;
         let open = Open {
             client,

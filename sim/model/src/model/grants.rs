@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::LeaseState;
 
+use super::RequestStatus;
 use super::leases::Lease;
 use super::step::Step;
 use crate::deviation::Deviation;
@@ -51,7 +52,11 @@ impl Step<'_> {
 
     /// True if the lease of an open can have `state` beside the other opens of its stream.
     fn can_cache(&mut self, handle: HandleId, id: LeaseId, state: LeaseState) -> bool {
-        if self.deviates(Deviation::WeakerCaching) {
+        // [MS-SMB2] 3.3.5.16: a CANCEL that comes too late for the open may still end the acquisition of its lease.
+        let is_cancelled = self.requests.values().any(|request| {
+            request.status == RequestStatus::Cancelled && request.operation.handle() == Some(handle)
+        });
+        if is_cancelled && self.may() || self.deviates(Deviation::WeakerCaching) {
             return false;
         }
         let stream = self.opens[&handle].stream;

@@ -45,6 +45,11 @@ impl Model {
         self.sessions.get(&client).is_some_and(|session| !matches!(session.phase, Phase::Ending(_)))
     }
 
+    /// True if the session of the client has ended, or may have.
+    pub(super) fn may_be_lost(&self, client: ClientId) -> bool {
+        self.sessions[&client].phase != Phase::Active
+    }
+
     /// Lets the server end the session of a client at any time.
     pub fn endanger(&mut self, client: ClientId) {
         if self.is_listening(client) {
