@@ -6,8 +6,8 @@ use super::step::{Attempt, Interruption, Step};
 use super::tree::{LastClose, Link, LinkId, StreamId};
 
 use crate::deviation::Deviation;
-use crate::event::Reply;
-use crate::operation::HandleId;
+use crate::event::{Message, Reply};
+use crate::operation::{ClientId, HandleId};
 
 impl Step<'_> {
     /// Closes an open without a request of its client.
@@ -28,6 +28,11 @@ impl Step<'_> {
             && self.opens.values().all(|other| other.lease != open.lease)
         {
             self.leases.remove(&lease);
+            // [MS-SMB2] 3.3.4.7 sends no notification for a lease that has ended meanwhile.
+            let is_obsolete = |(_, message): &(ClientId, Message)| matches!(message, Message::Break(sent) if sent.lease == lease);
+            if self.outbox.iter().any(is_obsolete) && self.may() {
+                self.outbox.retain(|message| !is_obsolete(message));
+            }
         }
         self.tree.stream_mut(open.stream).locks.retain(|lock| lock.owner != handle);
         let outdated = self.leases.iter().filter(|(_, lease)| lease.outdated_by.contains(&handle));

@@ -211,6 +211,7 @@ impl Step<'_> {
             {
                 retry.disposition = CreateDisposition::OPEN;
             }
+            return Err(Interruption::Waits);
         }
         if !request.access.is_empty() {
             self.break_batch_oplock(stream, LeaseState::READ)?;
