@@ -58,7 +58,7 @@ pub enum Parting {
     Silent,
 }
 
-/// Who deals with leases and oplocks.
+/// Selects whether the connection or its owner handles lease and oplock breaks.
 enum BreakHandler {
     /// The connection records leases, and acknowledges their breaks at once.
     #[cfg_attr(madsim, expect(dead_code, reason = "only real sockets have it"))]

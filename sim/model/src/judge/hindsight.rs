@@ -1,6 +1,6 @@
 //! The exhaustive search for an order of the server's steps that explains a whole sequence of events.
 //!
-//! It is the search of Wing and Gong with Lowe's memory of visited states. Knowing the later events prunes it: the
+//! The search is depth first, and visits each pair of an event and a state only once. Knowing the later events prunes it: the
 //! server cannot have sent a message that no client receives.
 
 use std::collections::BTreeSet;

@@ -98,7 +98,8 @@ impl Model {
         if let Some(breaking) = &mut lease.breaking {
             breaking.limit = breaking.limit & limit;
         } else if !limit.contains(lease.state) {
-            let (to, epoch) = (reduce(id, lease.state, limit), lease.epoch + 1);
+            let to = reduce(id, lease.state, limit);
+            let epoch = lease.epoch + 1;
             self.begin_break(id, PendingBreak { to, limit }, epoch);
         }
     }

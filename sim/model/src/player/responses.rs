@@ -100,7 +100,8 @@ impl Codec {
             Response::OplockBreak(OplockBreakResponse::Oplock(notification)) => {
                 let to = oplock_state(notification.oplock_level)?;
                 // A server may use the id of a closed open again.
-                let (id, handle) = (self.handles.iter_mut().rev())
+                let mut newest_first = self.handles.iter_mut().rev();
+                let (id, handle) = newest_first
                     .find(|(_, handle)| {
                         handle.client == client && handle.file_id == notification.file_id
                     })

@@ -85,7 +85,7 @@ impl Drop for Link {
     }
 }
 
-/// Who logs on where.
+/// The client, node and share of one logon.
 pub(super) struct Login<'a> {
     pub node: usize,
     pub share: usize,

@@ -295,7 +295,9 @@ impl Generator<'_> {
             handle.state == HandleState::Open && handle.request.access.contains(access)
         });
         let (id, handle) = self.random.choice(handles)?;
-        let (id, client, file_kind) = (*id, handle.client, handle.request.kind);
+        let id = *id;
+        let client = handle.client;
+        let file_kind = handle.request.kind;
         let range = Range { offset: self.random.u16(..5), length: self.random.u16(1..4) };
         let operation = match kind {
             Kind::Read => HandleOperation::Read(range),
