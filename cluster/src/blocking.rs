@@ -55,7 +55,7 @@ where
     let (done, result) = tokio::sync::oneshot::channel();
     let work = move || {
         // On Linux, this sets the priority of this thread only. If it fails, the work is done all the same.
-        if let Err(errno) = rustix::process::nice(BACKGROUND_NICENESS) {
+        if let Err(errno) = rustix::process::setpriority_process(None, BACKGROUND_NICENESS) {
             tracing::debug!(%errno, "cannot lower the priority of a thread for background work");
         }
         // The caller may have been dropped.

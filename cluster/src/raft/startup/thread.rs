@@ -2,6 +2,9 @@
 //!
 //! Between a command and its entry in the log lies a chain of short tasks: proposer, Raft, links to other nodes, state
 //! machine. On one thread they wake each other without system calls, and none waits behind the requests of clients.
+//!
+//! The thread has a higher priority than the others. With an equal share of a busy processor it would fall behind what the
+//! many threads of clients submit, miss its heartbeats, and lose the node lease with all connections.
 
 use std::io;
 use std::sync::Arc;
@@ -17,6 +20,9 @@ use crate::peer::{PeerHandler, PeerReply, PeerRequest};
 use crate::raft::config::NodeConfig;
 use crate::raft::node::Node;
 
+/// How far the thread's nice value is below that of the process. It then gets nine times the share of another thread.
+const NICE_DECREMENT: i32 = 10;
+
 /// The thread on which a node takes part in its cluster. Everything there ends when this is dropped.
 pub struct ClusterThread {
     /// None only while this is dropped.
@@ -31,6 +37,7 @@ impl ClusterThread {
     pub fn begin() -> io::Result<ClusterThread> {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).thread_name("cluster").enable_all().build()?;
+        runtime.spawn(async { raise_priority() });
         Ok(ClusterThread { runtime: Some(runtime) })
     }
 
@@ -63,6 +70,17 @@ impl Drop for ClusterThread {
             // A call that hangs on a broken disk must not keep the process alive.
             runtime.shutdown_background();
         }
+    }
+}
+
+/// Raises the priority of the calling thread. Threads that it starts later inherit it, such as the log's flusher.
+fn raise_priority() {
+    if let Err(errno) = rustix::process::nice(-NICE_DECREMENT) {
+        tracing::info!(
+            %errno,
+            "cannot raise the priority of the Raft thread: on an overloaded host, clients may be \
+             disconnected. It takes CAP_SYS_NICE, or LimitNICE=-{NICE_DECREMENT} in the systemd unit"
+        );
     }
 }
 
