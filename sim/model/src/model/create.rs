@@ -69,6 +69,7 @@ impl Step<'_> {
             action,
             watch: None,
             has_unwatched_changes: false,
+            is_reclaimed_unwatched: false,
         };
         self.opens.insert(handle, open);
         let is_overwritten = matches!(action, CreateAction::Overwritten | CreateAction::Superseded);

@@ -181,7 +181,8 @@ impl Model {
         let Some(directory) = parent.filter(|_| open.stream.name.is_none()) else { return };
         for id in self.other_leases(StreamId::main(directory), open.parent_lease) {
             let lease = self.lease_mut(id);
-            if !lease.state.is_empty() {
+            // A lease that is being taken away caches nothing afterwards.
+            if !lease.breaking.map_or(lease.state, |breaking| breaking.limit).is_empty() {
                 lease.outdated_by.insert(handle);
             }
         }

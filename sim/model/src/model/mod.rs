@@ -86,6 +86,8 @@ struct Open {
     watch: Option<Watch>,
     /// Names beneath the directory have changed before its first CHANGE_NOTIFY.
     has_unwatched_changes: bool,
+    /// The open was reclaimed and has no watch yet. The server may not know whether it had one before.
+    is_reclaimed_unwatched: bool,
 }
 
 /// Something that the server may do next.

@@ -241,8 +241,9 @@ impl Step<'_> {
         }
         let open = self.open_mut(handle);
         open.is_connected = true;
-        if let Some(watch) = &mut open.watch {
-            watch.has_gap = true;
+        match &mut open.watch {
+            Some(watch) => watch.has_gap = true,
+            None => open.is_reclaimed_unwatched = true,
         }
         if let Some(lease) = self.opens[&handle].lease.map(|id| self.leases[&id].clone())
             && let Some((notification, Delivery::Uncertain)) = lease.notification

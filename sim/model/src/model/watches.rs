@@ -35,7 +35,8 @@ impl Step<'_> {
     pub fn watch(&mut self, handle: HandleId, tree: bool) -> Attempt<Reply> {
         self.require(handle, AccessMask::READ_DATA)?;
         let open = self.open_mut(handle);
-        let watch = open.watch.get_or_insert(Watch { tree, changes: Vec::new(), has_gap: false });
+        let has_gap = std::mem::take(&mut open.is_reclaimed_unwatched);
+        let watch = open.watch.get_or_insert(Watch { tree, changes: Vec::new(), has_gap });
         let pending = watch.changes.len();
         let may_overflow = pending > 0 || watch.has_gap || self.tolerances.failures;
         if self.tree.links[&self.opens[&handle].link].delete_pending && (pending == 0 || self.may())
