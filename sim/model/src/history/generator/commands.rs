@@ -79,18 +79,22 @@ pub(super) struct Profile {
     pub prompt_percent: u8,
     pub home_node: u8,
     pub home_node_percent: u8,
+    /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
+    pub favours_one_node: bool,
 }
 
 impl Profile {
     pub fn draw(random: &mut Rng, topology: &Topology) -> Profile {
         let offered = topology.features;
+        let favours_one_node = random.u8(..5) < 2;
         let features = Features {
             oplocks: offered.oplocks && random.u8(..3) == 0,
             leases: offered.leases && random.u8(..6) > 0,
             directory_leases: offered.directory_leases && random.bool(),
             durable_handles: offered.durable_handles && random.u8(..3) > 0,
-            streams: offered.streams && random.u8(..4) == 0,
-            hard_links: offered.hard_links && random.bool(),
+            streams: offered.streams && random.u8(..if favours_one_node { 8 } else { 4 }) == 0,
+            hard_links: offered.hard_links
+                && random.u8(..if favours_one_node { 6 } else { 2 }) == 0,
             ..offered
         };
         let mut kinds = Vec::new();
@@ -102,6 +106,10 @@ impl Profile {
                 _ => true,
             };
             if index < 2 || random.u8(..3) > 0 && is_offered {
+                let weight = match kind {
+                    Kind::OpenDirectory if favours_one_node => weight / 3,
+                    _ => weight,
+                };
                 kinds.extend(std::iter::repeat_n(kind, weight));
             }
         }
@@ -115,7 +123,8 @@ impl Profile {
             upper_case_percent: pick([0, 0, 40]),
             pause_percent: pick([0, 0, 10]),
             prompt_percent: pick([25, 60, 95]),
-            home_node_percent: pick([0, 0, 75]),
+            home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
+            favours_one_node,
             home_node: random.u8(..topology.nodes),
         }
     }

@@ -83,7 +83,11 @@ pub fn generate(seed: u64, mode: Mode, topology: &Topology) -> History {
     let mut random = Rng::with_seed(seed);
     let profile = Profile::draw(&mut random, topology);
     let share_count = topology.shares.len() as u8;
-    let usual_share = random.u8(..share_count);
+    let ordinary_share = topology.shares.iter().position(|is_available| !is_available);
+    let usual_share = match ordinary_share {
+        Some(share) if profile.favours_one_node && random.u8(..4) > 0 => share as u8,
+        _ => random.u8(..share_count),
+    };
     let is_mixed = random.u8(..4) == 0;
     let shares = (0..random.u8(2..=5))
         .map(|_| if is_mixed { random.u8(..share_count) } else { usual_share })
