@@ -16,6 +16,9 @@ use super::service::{NodeView, VolumesView};
 use super::{addresses, pb};
 use crate::host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
 
+/// Delegated directories of one node that the status names.
+const DELEGATED_PATHS_MAX: usize = 10;
+
 /// Status of a node that waits for its storage, for a quorum, or to be added.
 pub(super) fn status_before_join(
     node: NodeId,
@@ -165,6 +168,7 @@ fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
         NodeStatus::Ended(NodeEnd::Left) => (Standing::Left, String::new()),
     };
     let life = record.life(id);
+    let delegated = || state.delegations().map(|(_, it)| it).filter(|it| it.holder == life);
     pb::Node {
         id: id.0,
         name: record.identity.name.clone(),
@@ -176,6 +180,11 @@ fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
         pid: record.identity.pid,
         opens: state.node_opens(life).count() as u64,
         sessions: state.node_sessions(life).count() as u64,
+        delegations: delegated().count() as u64,
+        delegated_paths: delegated()
+            .take(DELEGATED_PATHS_MAX)
+            .map(|it| format!("/{}", it.place.path))
+            .collect(),
         unproven_volumes: record.left.iter().map(|volume| volume.0).collect(),
         ..pb::Node::default()
     }

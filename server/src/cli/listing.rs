@@ -44,7 +44,7 @@ impl ListFormat {
 
 /// Replaces control characters, which would act on the terminal or break the line. Comments and file names can have
 /// them.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }
 

@@ -210,6 +210,11 @@ pub fn node_json(node: &pb::Node) -> Json {
         ("opens", node.opens.into()),
         ("sessions", node.sessions.into()),
         ("program", node.program.as_str().into()),
+        ("delegations", node.delegations.into()),
+        (
+            "delegated_paths",
+            Json::List(node.delegated_paths.iter().map(|path| path.as_str().into()).collect()),
+        ),
         (
             "troubles",
             Json::List(node.troubles.iter().map(|trouble| trouble.as_str().into()).collect()),

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::json::Json;
+use super::listing::printable;
 use crate::admin::pb;
+use crate::admin::pb::node::Standing;
 use crate::host::certificates::{ENDS_SOON, date};
 
 const DAY: u64 = 24 * 60 * 60;
@@ -13,7 +15,12 @@ const DAY: u64 = 24 * 60 * 60;
 /// Programs, certificates and everything that needs attention. `now` is the time since 1970.
 pub fn all(status: &pb::StatusReply, now: Duration) -> String {
     let certificates = certificates(status, now);
-    programs(status) + &quorum(status) + &certificates + &outdated(status) + &other_nodes(status)
+    programs(status)
+        + &quorum(status)
+        + &certificates
+        + &outdated(status)
+        + &other_nodes(status)
+        + &blocked_directories(status)
 }
 
 /// Lists the members that a node without a quorum does not reach. Empty if it has a quorum.
@@ -50,6 +57,24 @@ fn outdated(status: &pb::StatusReply) -> String {
             )
         }
     }
+}
+
+/// Names the delegated directories of suspected nodes, in which the clients of other nodes wait.
+fn blocked_directories(status: &pb::StatusReply) -> String {
+    let is_blocking =
+        |node: &&pb::Node| node.standing() == Standing::Suspected && node.delegations > 0;
+    let line = |node: &pb::Node| {
+        let paths = printable(&node.delegated_paths.join(", "));
+        let more = match node.delegations.saturating_sub(node.delegated_paths.len() as u64) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        format!(
+            "BLOCKED   until node {} is back or fenced, no file can be opened in its delegated directories: {paths}{more}\n",
+            node.id
+        )
+    };
+    status.nodes.iter().filter(is_blocking).map(line).collect()
 }
 
 /// The versions of the nodes' programs. Empty if no node reports one.
@@ -165,6 +190,27 @@ mod tests {
         assert_eq!(other_nodes(&status), "TROUBLE   node 2: log: the disk is full\n");
         assert_eq!(programs(&status), "program   0.1.0 on node 1, 3; 0.2.0 on node 2\n");
         assert_eq!(programs(&pb::StatusReply::default()), "");
+    }
+
+    #[test]
+    fn the_directories_that_a_suspected_node_blocks_are_named() {
+        let node = |standing: Standing| pb::Node {
+            id: 2,
+            standing: standing.into(),
+            delegations: 3,
+            delegated_paths: vec!["/sales".to_owned(), "/a\u{1b}[2J".to_owned()],
+            ..pb::Node::default()
+        };
+        let shown = |standing| {
+            blocked_directories(&pb::StatusReply {
+                nodes: vec![node(standing)],
+                ..Default::default()
+            })
+        };
+        assert_eq!(shown(Standing::Live), "");
+        let line = shown(Standing::Suspected);
+        assert!(line.contains("until node 2 is back") && line.contains(": /sales, /a"), "{line}");
+        assert!(line.ends_with(" and 1 more\n") && !line.contains('\u{1b}'), "{line}");
     }
 
     #[test]
