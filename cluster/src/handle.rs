@@ -53,8 +53,8 @@ pub trait Cluster: Send + Sync {
     /// True if the client of a deletion that the storage has carried out may get its response before
     /// [`Command::EndDuty`] is in the log.
     fn may_end_later(&self, duty: DutyId) -> bool;
-    /// Returns a directory beneath which this node decides alone, because another node needs it. What clients of this
-    /// node have open there is recorded in the log.
+    /// Returns a directory in which this node decides alone, because another node needs it. What clients of this node
+    /// have open there is recorded in the log. If that takes long, fails with [`SubmitError::Unknown`] and goes on.
     async fn give_back(&self, dir: FileKey) -> Result<(), SubmitError>;
     /// Returns once the replica has applied the leader's read index. A refusal that depends on replicated state must
     /// wait for that.

@@ -17,8 +17,6 @@ pub enum Observed<'a> {
         applied: &'a Applied,
         state: &'a State,
     },
-    /// A node has decided a command by itself, beneath a directory that is delegated to it.
-    DecidedAlone { life: NodeLife, entry: &'a Entry, state: &'a State },
     /// A node cannot read a committed entry: it halts.
     Unreadable { index: u64 },
     /// A successful answer about an open's data is handed to the network now.

@@ -33,7 +33,7 @@ pub enum PeerRequest {
     /// Leave the cluster, as an administrator asks. The node must be drained. It records its removal in the log, and
     /// its process ends. The reply is [`PeerReply::NotNow`] if it serves clients.
     Retire,
-    /// Return a directory beneath which the peer decides alone ([`crate::state::Delegation`]).
+    /// Return a directory in which the peer decides alone ([`crate::state::Delegation`]).
     GiveBack { dir: FileKey },
     /// Carry out a part of an examination of the cluster: clocks, the path between nodes, the storage. Only the server
     /// knows the contents, which have at most [`EXAMINE_BYTES_MAX`] bytes.

@@ -57,7 +57,7 @@ def entries_with_delegation(_cluster):
         os.kill(cluster.pid(1), signal.SIGTERM)
         deadline = time.monotonic() + 30
         while "cluster.delegation is on" not in (cluster.node_dir(1) / "log").read_text():
-            check(time.monotonic() < deadline, "node 1 does not restart with a warning")
+            check(time.monotonic() < deadline, "node 1 does not restart with delegation")
             time.sleep(0.05)
         cluster.wait_all()
         entries_of_short_opens(cluster, most_unless_persistent=0.5)

@@ -24,6 +24,8 @@ pub enum Change {
     Modified { place: Place, filter: CompletionFilter },
     /// The directory is to be deleted. Watches on it report that, and nothing after it.
     Doomed { dir: FileKey },
+    /// A node has returned a delegated directory. Other nodes have not heard of its changes there, and had no watches.
+    Returned { dir: FileKey },
     /// Changes that no node can report exactly, for example because their node is lost. Anything in `parents` may have
     /// changed in the ways that `filter` lists; `above` are the directories above these.
     Unknown { parents: BTreeSet<FileKey>, above: BTreeSet<FileKey>, filter: CompletionFilter },

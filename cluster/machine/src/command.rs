@@ -93,6 +93,13 @@ pub enum Durability {
     Resilient { timeout_millis: u64 },
 }
 
+impl Durability {
+    /// True if the open must be in the log before its client gets the response.
+    pub fn survives_node(self) -> bool {
+        matches!(self, Durability::Persistent { .. } | Durability::Resilient { .. })
+    }
+}
+
 /// The lease context of a CREATE ([MS-SMB2] 2.2.13.2.8, 2.2.13.2.10).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LeaseRequest {
@@ -612,8 +619,7 @@ pub enum Command {
     },
 
     // Delegations.
-    /// Has the submitting node decide alone about everything beneath a directory. Submitted again, it gives the node
-    /// further ids.
+    /// Has the submitting node decide alone about the files in a directory. Submitted again, it gives the node further ids.
     Delegate {
         dir: FileKey,
         /// The place of the directory itself.

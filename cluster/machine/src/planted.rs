@@ -153,10 +153,10 @@ pub enum PlantedBug {
     LeaseBreaksBeforeGrant,
     /// A request for changes that arrives while its directory is being closed is never answered.
     WatchOutlivesOpen,
-    /// The cancellation of a request that has moved into the log does not find it there.
-    MovedWaitNotCancelled,
-    /// The time for the acknowledgement of a lease break moves into the log as the node that decided alone measured it.
-    BreakDeadlineNotMoved,
+    /// A node decides alone about a file for which one of its requests waits in the log.
+    WaitingRequestUnpinned,
+    /// A node changes a directory by itself although another client caches its listing.
+    ListingChangedAlone,
     /// The recorded position of a listing is behind a response that may get lost.
     ListingPositionAhead,
     /// After the loss of a channel, only the first repeated request waits for those that are still under way.
@@ -169,7 +169,7 @@ pub enum PlantedBug {
     LeavesUndrained,
     /// A transient open is allowed by a replica that may lag behind the log.
     TransientOpenOnOldState,
-    /// A transient open is allowed beneath a directory in which another node decides alone.
+    /// A transient open is allowed in a directory in which another node decides alone.
     TransientOpenIgnoresHolder,
     /// A node that decides alone grants a persistent open before the log has it.
     PersistentDecidedAlone,
@@ -177,7 +177,7 @@ pub enum PlantedBug {
     DelegationOutlivesFence,
     /// A node decides alone about a file that has a further name in another directory.
     SecondNameUnnoticed,
-    /// A delegated directory is returned while a storage step is under way beneath it.
+    /// A delegated directory is returned while a storage step is under way in it.
     ReturnedDuringStep,
     /// A node opens a file by itself while the log renames a directory above the file.
     OpenedAloneBeneathRename,
@@ -273,8 +273,8 @@ impl PlantedBug {
         PlantedBug::OldNameForgotten,
         PlantedBug::LeaseBreaksBeforeGrant,
         PlantedBug::WatchOutlivesOpen,
-        PlantedBug::MovedWaitNotCancelled,
-        PlantedBug::BreakDeadlineNotMoved,
+        PlantedBug::WaitingRequestUnpinned,
+        PlantedBug::ListingChangedAlone,
         PlantedBug::ListingPositionAhead,
         PlantedBug::OneRepeatChecked,
         PlantedBug::GrantSkipsSuspected,
@@ -372,8 +372,8 @@ impl PlantedBug {
             PlantedBug::OldNameForgotten => "old-name-forgotten",
             PlantedBug::LeaseBreaksBeforeGrant => "lease-breaks-before-grant",
             PlantedBug::WatchOutlivesOpen => "watch-outlives-open",
-            PlantedBug::MovedWaitNotCancelled => "moved-wait-not-cancelled",
-            PlantedBug::BreakDeadlineNotMoved => "break-deadline-not-moved",
+            PlantedBug::WaitingRequestUnpinned => "waiting-request-unpinned",
+            PlantedBug::ListingChangedAlone => "listing-changed-alone",
             PlantedBug::ListingPositionAhead => "listing-position-ahead",
             PlantedBug::OneRepeatChecked => "one-repeat-checked",
             PlantedBug::GrantSkipsSuspected => "grant-skips-suspected",

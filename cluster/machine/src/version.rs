@@ -23,7 +23,8 @@ pub const FIRST: u32 = 1;
 /// - 7: opens that their clients find again by an old name, however often the file was renamed.
 /// - 8: renames of directories that wait for deletions beneath them.
 /// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
-///   that changes on the host break. Renames of directories that move their client's own opens.
+///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
+///   directories.
 pub const NEWEST: u32 = 9;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -43,6 +44,8 @@ pub const HOST_ACCESS: u32 = 9;
 pub const REPLAY_CACHE: u32 = 9;
 /// The version since which the rename of a directory can move the client's own opens beneath it.
 pub const RENAME_MOVES_OWN_OPENS: u32 = 9;
+/// The version since which a delegation covers the files of one directory, and not the tree beneath it.
+pub const DELEGATION_BY_DIRECTORY: u32 = 9;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

@@ -21,6 +21,10 @@ struct World {
 
 impl World {
     fn new() -> World {
+        World::in_version(NEWEST)
+    }
+
+    fn in_version(version: u32) -> World {
         let mut world = World { state: State::default(), index: 0 };
         let found = Command::FoundCluster {
             cluster_id: Guid([1; 16]),
@@ -45,7 +49,7 @@ impl World {
         for node in [1, 2] {
             assert!(matches!(world.by(node, join(node)), Outcome::Joined { .. }));
         }
-        assert_eq!(world.by(1, Command::BeginVersion { version: NEWEST }), Outcome::Done);
+        assert_eq!(world.by(1, Command::BeginVersion { version }), Outcome::Done);
         for node in [1, 2] {
             let life = world.life(node);
             let log_on = Command::LogOn {
@@ -155,9 +159,11 @@ fn other_nodes_are_refused_until_the_directory_is_returned() {
     let NodeLife { node, incarnation } = world.life(1);
     let submit = SubmitId { node, incarnation, sequence: 1 << 63 };
     let command = world.open(1, 10, in_dir("a"));
-    let granted = alone.apply(0, &Entry { elapsed_nanos: 0, submit, command }).outcome;
+    let log = Arc::new(world.state.clone());
+    let step = alone.try_alone(&log, 0, &Entry { elapsed_nanos: 0, submit, command });
+    let granted = step.applied.outcome;
     assert!(matches!(&granted, Outcome::Granted(grant) if grant.open.open == OpenId(first)));
-    let recorded = alone.to_record(key(10), world.state.time()).unwrap();
+    let recorded = step.state.to_record(key(10)).unwrap();
     let returned = Command::RecordFiles { files: vec![recorded], returned: Some(key(DIR)) };
     assert_eq!(world.by(1, returned), Outcome::Done);
     assert_eq!(world.state.file_of(OpenId(first)), Some(key(10)));
@@ -241,4 +247,71 @@ fn a_file_that_another_node_has_open_is_not_moved_into_a_delegated_directory() {
         };
         assert_eq!(world.by(1, rename) == DELEGATED, others);
     }
+}
+
+/// The place of a file in `dir/inner`, which has the key 3.
+fn in_inner(name: &str) -> Place {
+    let ancestors = vec![key(ROOT), key(DIR)];
+    Place { parent: key(3), ancestors, path: format!("dir/inner/{name}") }
+}
+
+#[test]
+fn a_delegation_covers_one_directory_and_covered_its_tree_in_version_8() {
+    for (version, covers_tree) in [(8, true), (NEWEST, false)] {
+        let mut world = World::in_version(version);
+        assert_eq!(world.by(1, delegate()), Outcome::Done);
+        assert_eq!(world.by(2, world.open(2, 10, in_inner("a"))) == DELEGATED, covers_tree);
+        let inner = Command::Delegate { dir: key(3), place: in_dir("inner") };
+        assert_eq!(world.by(2, inner) != Outcome::Done, covers_tree);
+    }
+}
+
+#[test]
+fn a_delegation_holds_by_whatever_path_its_directory_is_reached() {
+    let mut world = World::new();
+    assert_eq!(world.by(1, delegate()), Outcome::Done);
+    let elsewhere = Place { ancestors: vec![key(ROOT), key(4)], ..in_dir("a") };
+    assert_eq!(world.by(2, world.open(2, 10, elsewhere)), DELEGATED);
+    let place = Place { parent: key(4), ancestors: vec![key(ROOT)], path: "other/dir".to_owned() };
+    let again = Command::Delegate { dir: key(DIR), place };
+    assert_eq!(world.by(2, again), Outcome::Refused(Refusal::InUse));
+}
+
+#[test]
+fn the_rename_of_a_directory_recalls_the_delegations_beneath_it_and_admits_no_new_ones() {
+    let mut world = World::new();
+    let inner = || Command::Delegate { dir: key(3), place: in_dir("inner") };
+    assert_eq!(world.by(1, inner()), Outcome::Done);
+    let Command::OpenFile { mut terms, file, place, .. } = world.open(1, DIR, dir()) else {
+        unreachable!()
+    };
+    terms.access = AccessMask::DELETE;
+    let open = Command::OpenFile { terms, file, place, directory: true };
+    let Outcome::Granted(grant) = world.by(1, open) else { panic!("refused") };
+    let rename = Command::BeginRename {
+        open: grant.open,
+        to: Place { path: "moved".to_owned(), ..dir() },
+        replace: None,
+        replace_if_exists: false,
+        aside: None,
+        link: false,
+        moves_own_opens: false,
+    };
+    assert_eq!(world.by(1, rename.clone()), DELEGATED);
+    world.by(1, Command::RecordFiles { files: Vec::new(), returned: Some(key(3)) });
+    assert_eq!(world.by(1, inner()), Outcome::Refused(Refusal::InUse));
+    assert!(matches!(world.by(1, rename), Outcome::Begun { .. }));
+}
+
+#[test]
+fn a_record_that_collides_with_the_log_is_refused_and_keeps_the_delegation() {
+    let mut world = World::new();
+    assert_eq!(world.by(1, delegate()), Outcome::Done);
+    let by_old_name = Place { path: "old".to_owned(), ..dir() };
+    assert!(matches!(world.by(2, world.open(2, 10, by_old_name)), Outcome::Granted(_)));
+    let state = Arc::new(world.state.file(key(10)).unwrap().clone());
+    let files = vec![RecordedFile { file: key(10), state }];
+    let record = Command::RecordFiles { files, returned: Some(key(DIR)) };
+    assert_eq!(world.by(1, record), Outcome::Refused(Refusal::InUse));
+    assert!(world.state.delegation(key(DIR)).is_some());
 }

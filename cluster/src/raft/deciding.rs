@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_proto::types::FileKey;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::local_machine::{self, Decision, UnderWay, join};
+use super::local_machine::{self, Decision, Footprint};
 use super::node::Node;
 use super::submit::submitter::Submitter;
 use crate::command::{Command, NodeLife, Place, SubmitId};
@@ -20,48 +20,65 @@ use crate::shared_ticks;
 use crate::sometimes;
 use crate::state::TransientOpen;
 
-/// Pause before a command is tried again that waits for something on its way to the log.
+/// First and longest pause before a command is tried again that waits for a record or a storage step.
 const RETRY_PAUSE: Duration = Duration::from_millis(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(32);
 /// Timeout of one request to the holder of a directory, and the pause before the next.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(20);
+/// How long a holder works on a return before it replies that it needs more time.
+const RETURN_REPLY_AFTER: Duration = Duration::from_millis(250);
 /// A holder that has not answered for this long is reported as stuck.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long one attempt to ask for a directory may take.
 const DELEGATE_ATTEMPT: Duration = Duration::from_secs(5);
-/// How often deadlines are checked that this node carries out alone.
+/// How often late records are made.
 const TICK: Duration = Duration::from_millis(50);
 /// How often it is checked whether directories are unused.
 const IDLE_TICK: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Decides a command here, or submits it to the log.
+    /// Decides a command here, or submits it to the log. Time in which a node is busy with its storage does not count
+    /// towards `limit`.
     pub(super) async fn decide(
         &self,
         mut command: Command,
         limit: Duration,
     ) -> Result<Outcome, SubmitError> {
-        let deadline = Instant::now() + limit;
+        let mut deadline = Instant::now() + limit;
+        let mut pause = RETRY_PAUSE;
         loop {
             let now = self.submitter.clock.boot();
             command = match self.replica.decide(command, now) {
-                Decision::Here(outcome) => return Ok(outcome),
-                Decision::Wait(command) => {
-                    sleep(RETRY_PAUSE).await;
+                Decision::Here { outcome, stale_listings } => {
+                    for dir in stale_listings {
+                        Box::pin(self.break_directory_leases(dir, limit)).await?;
+                    }
+                    return Ok(outcome);
+                }
+                Decision::AwaitRecord(command) => {
+                    self.back_off(&mut pause).await?;
+                    command
+                }
+                Decision::AwaitStorage(command) => {
+                    self.back_off(&mut pause).await?;
+                    deadline = Instant::now() + limit;
                     command
                 }
                 Decision::Record(command, files) => {
                     self.record(files).await?;
+                    deadline = Instant::now() + limit;
                     command
                 }
-                Decision::InLog { command, under_way, here } => {
-                    let mark = Mark { submitter: &self.submitter, under_way };
-                    if let Command::OpenFile { file, directory: true, .. } = &command {
-                        self.wait_for_changes_in(*file, deadline).await?;
+                Decision::InLog(command, footprint) => {
+                    let pin = Pin { submitter: &self.submitter, footprint };
+                    while pin.is_held_back() {
+                        self.back_off(&mut pause).await?;
+                        deadline = Instant::now() + limit;
                     }
                     let left = deadline.saturating_duration_since(Instant::now());
                     let decided = Box::pin(self.submitter.submit(command.clone(), left)).await?;
-                    mark.end();
+                    pin.end();
                     let in_the_way = match decided {
                         Outcome::Refused(Refusal::Delegated) => self.delegated_against(&command),
                         Outcome::Refused(Refusal::ObjectNameNotFound) => {
@@ -71,10 +88,11 @@ impl Node {
                     };
                     if in_the_way.is_none() && decided != Outcome::Refused(Refusal::Delegated) {
                         self.ask_for_directory(&command);
-                        return Ok(join(here, decided));
+                        return Ok(decided);
                     }
                     if let Some(dir) = in_the_way {
-                        Box::pin(self.recall(dir, deadline)).await?;
+                        Box::pin(self.recall(dir, limit)).await?;
+                        deadline = Instant::now() + limit;
                     }
                     command
                 }
@@ -85,20 +103,34 @@ impl Node {
         }
     }
 
-    /// Waits for the changes that this node has decided alone in a directory, before the log grants a lease on it. The
-    /// directory must be marked, so that no further ones begin.
-    async fn wait_for_changes_in(
+    /// Sleeps, and doubles the next pause.
+    async fn back_off(&self, pause: &mut Duration) -> Result<(), SubmitError> {
+        if self.submitter.closing.is_closed() || self.submitter.lease.is_fenced() {
+            return Err(SubmitError::Ended);
+        }
+        sleep(*pause).await;
+        *pause = (*pause * 2).min(RETRY_PAUSE_MAX);
+        Ok(())
+    }
+
+    /// Has the log break the leases of a directory, after a storage step there has not ended as their clients expect.
+    /// Goes on even if the request is dropped.
+    async fn break_directory_leases(
         &self,
         dir: FileKey,
-        deadline: Instant,
+        limit: Duration,
     ) -> Result<(), SubmitError> {
-        while self.replica.with_local(|local| local.is_changing(dir)) == Some(true) {
-            if Instant::now() >= deadline {
-                return Err(SubmitError::Unknown);
+        sometimes!("step_decided_alone_breaks_a_directory_lease");
+        let submitter = Arc::clone(&self.submitter);
+        let breaking = tokio::spawn(async move {
+            loop {
+                match submitter.submit(Command::BreakDirectoryLeases { dir }, limit).await {
+                    Err(SubmitError::Unknown) => {}
+                    decided => return decided.map(drop),
+                }
             }
-            sleep(RETRY_PAUSE).await;
-        }
-        Ok(())
+        });
+        breaking.await.map_err(|_| SubmitError::Ended)?
     }
 
     /// Finds out whether an open can be served without being recorded. Outside the directories of this node, that needs
@@ -110,7 +142,8 @@ impl Node {
     ) -> Result<bool, SubmitError> {
         let Some(open) = TransientOpen::of(command) else { return Ok(false) };
         let is_allowed = || self.replica.state().allows_transient(self.life, open);
-        if self.replica.with_local(|local| local.holds_file_of(open)) == Some(true) {
+        let now = self.submitter.clock.boot();
+        if self.replica.with_local(|local| local.holds_file_of(open, now)) == Some(true) {
             return Ok(is_allowed());
         }
         if !is_allowed() {
@@ -141,8 +174,8 @@ impl Node {
         self.replica.state().delegations_against(who, command)
     }
 
-    /// Has the holder of a directory return it, because a command concerns something beneath it.
-    async fn recall(&self, dir: FileKey, deadline: Instant) -> Result<(), SubmitError> {
+    /// Has the holder of a directory return it. Gives up if the holder has not replied for `limit`.
+    async fn recall(&self, dir: FileKey, limit: Duration) -> Result<(), SubmitError> {
         let holder = self.replica.state().delegation(dir).map(|it| it.holder);
         let Some(holder) = holder else { return Ok(()) };
         sometimes!("delegated_directory_is_recalled");
@@ -157,7 +190,8 @@ impl Node {
             let answer = tokio::select! {
                 biased;
                 answer = asked => answer,
-                () = sleep_until(deadline) => return Err(SubmitError::Unknown),
+                () = sleep_until(heard + limit) => return Err(SubmitError::Unknown),
+                () = self.submitter.closing.closed() => return Err(SubmitError::Ended),
             };
             match answer {
                 Ok(PeerReply::Done) => return Ok(()),
@@ -180,8 +214,14 @@ impl Node {
         }
     }
 
-    /// Returns a directory that another node needs. Goes on even if that node stops waiting.
+    /// Returns a directory that another node needs. If that takes long, the result is unknown and the return goes on: a
+    /// node that does not reply would be fenced.
     pub(super) async fn return_directory(&self, dir: FileKey) -> Result<(), SubmitError> {
+        let returning = timeout(RETURN_REPLY_AFTER, self.return_and_wait(dir));
+        returning.await.map_err(|_| SubmitError::Unknown)?
+    }
+
+    async fn return_and_wait(&self, dir: FileKey) -> Result<(), SubmitError> {
         let is_held = || {
             let state = self.replica.state();
             state.delegation(dir).is_some_and(|it| it.holder == self.life)
@@ -202,7 +242,7 @@ impl Node {
     }
 }
 
-/// Carries out deadlines of what this node decides alone, asks for further ids, and returns unused directories.
+/// Makes late records, asks for further ids, and returns unused directories.
 pub(super) async fn tick_alone(submitter: Arc<Submitter>) {
     loop {
         if submitter.replica.with_local(|local| local.is_unused()) != Some(false) {
@@ -211,22 +251,18 @@ pub(super) async fn tick_alone(submitter: Arc<Submitter>) {
         }
         shared_ticks::sleep(TICK).await;
         let now = submitter.clock.boot();
-        submitter.replica.tick_local(now);
-        let old = submitter.replica.with_local(|local| local.long_open(now)).unwrap_or_default();
-        if !old.is_empty() {
+        let due = submitter.replica.with_local(|local| local.due_for_recording(now));
+        if let Some(files) = due.filter(|files| !files.is_empty()) {
             sometimes!("durable_open_is_recorded_late");
             let submitter = Arc::clone(&submitter);
-            // Deadlines must not wait for the log. If this life has ended, nothing needs to be recorded.
-            tokio::spawn(async move { local_machine::record(&submitter, old).await });
+            // If this life has ended, nothing needs to be recorded or returned.
+            tokio::spawn(async move { local_machine::record(&submitter, files).await });
         }
-        let idle = submitter.replica.with_local(|local| {
-            let dir = local.idle(now)?;
-            local.begin_return(dir).then_some(dir)
-        });
-        if let Some(Some(dir)) = idle
-            && local_machine::give_back(&submitter, dir).await.is_err()
-        {
-            return;
+        let idle = submitter.replica.with_local(|local| local.begin_return_of_idle(now));
+        for dir in idle.unwrap_or_default() {
+            sometimes!("idle_directory_is_returned");
+            let submitter = Arc::clone(&submitter);
+            tokio::spawn(async move { local_machine::give_back(&submitter, dir).await });
         }
         if let Some(Some((dir, place))) = submitter.replica.with_local(|local| local.to_renew()) {
             let submitter = Arc::clone(&submitter);
@@ -236,57 +272,61 @@ pub(super) async fn tick_alone(submitter: Arc<Submitter>) {
 }
 
 /// Asks the log for a directory, unless such a request is under way. Without the directory, commands go on being decided
-/// in the log. The request is repeated until its outcome is known, because [`Mark`] relies on that.
+/// in the log. The request is repeated until its outcome is known, because [`Pin`] relies on that.
 async fn delegate(submitter: &Submitter, dir: FileKey, place: Place) {
     let Ok(_delegating) = submitter.delegating.try_lock() else { return };
     let (id, command) = (submitter.next_id(), Command::Delegate { dir, place });
     loop {
         let decided = submitter.submit_as(id, command.clone(), DELEGATE_ATTEMPT).await;
         if decided != Err(SubmitError::Unknown) {
-            tracing::debug!(%dir, ?decided, "asked to decide alone beneath a directory");
+            tracing::debug!(%dir, ?decided, "asked to decide alone in a directory");
             return;
         }
     }
 }
 
-/// Marks what a command on its way to the log concerns: meanwhile, this node decides nothing about that alone.
-struct Mark<'a> {
+/// Keeps the footprint of a command pinned while it is on its way to the log.
+struct Pin<'a> {
     submitter: &'a Arc<Submitter>,
-    under_way: UnderWay,
+    footprint: Footprint,
 }
 
-impl Mark<'_> {
+impl Pin<'_> {
+    fn is_held_back(&self) -> bool {
+        !self.footprint.is_empty()
+            && self.submitter.replica.with_local(|local| local.holds_back(&self.footprint))
+                == Some(true)
+    }
+
     /// The command's outcome is known.
     fn end(mut self) {
-        let under_way = std::mem::take(&mut self.under_way);
-        if !under_way.is_empty() {
-            self.submitter.replica.with_local(|local| local.end_under_way(&under_way));
+        let footprint = std::mem::take(&mut self.footprint);
+        if !footprint.is_empty() {
+            self.submitter.replica.with_local(|local| local.unpin(&footprint));
         }
     }
 }
 
-impl Drop for Mark<'_> {
-    /// Without an outcome, the command may be applied at any time. This node therefore returns the directory: the log
+impl Drop for Pin<'_> {
+    /// Without an outcome, the command may be applied at any time. This node therefore returns its directories: the log
     /// refuses submits that are older than the next delegation.
     fn drop(&mut self) {
-        let under_way = std::mem::take(&mut self.under_way);
-        if under_way.is_empty() {
+        let footprint = std::mem::take(&mut self.footprint);
+        if footprint.is_empty() {
             return;
         }
         let submitter = Arc::clone(self.submitter);
         tokio::spawn(async move {
             // A request for the directory that is under way may be older than the command.
             drop(submitter.delegating.lock().await);
-            let to_return = submitter.replica.with_local(|local| {
-                local.held_above(&under_way).filter(|dir| local.begin_return(*dir))
-            });
-            if let Some(Some(dir)) = to_return {
+            let held = submitter.replica.with_local(|local| local.begin_return_for(&footprint));
+            for dir in held.unwrap_or_default() {
                 sometimes!("delegation_ends_because_an_outcome_is_unknown");
                 if local_machine::give_back(&submitter, dir).await.is_err() {
                     return;
                 }
             }
-            submitter.replica.with_local(|local| local.end_under_way(&under_way));
+            submitter.replica.with_local(|local| local.unpin(&footprint));
         });
     }
 }

@@ -4,7 +4,7 @@
 //! - `runtime` runs openraft on tokio and in the simulator.
 //! - `network` carries everything between nodes.
 //! - `submit` brings commands from any node to the leader and into the log.
-//! - `local_machine` decides alone beneath directories that are delegated to this node; `deciding` finds out which
+//! - `local_machine` decides alone in directories that are delegated to this node; `deciding` finds out which
 //!   commands these are.
 //! - `replica` is what the rest of the node uses of the state machine.
 //! - `node_lease` decides which nodes may use the storage.

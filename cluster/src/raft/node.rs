@@ -208,26 +208,9 @@ impl Cluster for Node {
     }
 
     async fn settled(&self, wait: SubmitId) -> Result<Outcome, SubmitError> {
-        let mut wait = wait;
         loop {
             // Registered before the state is read, so that no settlement is missed.
             let settled = self.replica.await_settled(wait);
-            if let Some(Some(moved)) = self.replica.with_local(|local| local.take_moved(wait)) {
-                drop(settled);
-                let Some(command) = moved else { return Ok(Outcome::Refused(Refusal::Cancelled)) };
-                match self.decide(command, SUBMIT_LIMIT).await? {
-                    Outcome::Waiting(now) => {
-                        let is_cancelled =
-                            self.replica.with_local(|local| local.waits_as(wait, now));
-                        if is_cancelled == Some(true) {
-                            self.submit(Command::CancelWait { wait: now }).await?;
-                        }
-                        wait = now;
-                        continue;
-                    }
-                    outcome => return Ok(outcome),
-                }
-            }
             if let Some(known) = known_end(&self.replica.state(), wait) {
                 drop(settled);
                 self.replica.forget_settled(wait);

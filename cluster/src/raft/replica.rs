@@ -15,12 +15,12 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::change::{Change, ChangeFeed};
-use crate::command::{Command, NodeLife, RecordedFile, SubmitId};
+use crate::command::{Command, NodeLife, SubmitId};
 use crate::effect::{Effect, EffectId};
 use crate::outcome::Outcome;
 use crate::planted::{self, PlantedBug};
-use crate::raft::local_machine::{Decision, LocalMachine, Steps};
-use crate::state::State;
+use crate::raft::local_machine::{Decision, Footprint, LocalMachine};
+use crate::state::{Applied, State};
 
 /// What a node should do, in log order. Each effect is addressed to this node or to all.
 pub type Effects = mpsc::UnboundedReceiver<(EffectId, Effect)>;
@@ -184,11 +184,11 @@ impl Replica {
         }
     }
 
-    /// Allows this life to decide alone beneath directories that are delegated to it.
-    /// `rest`: see [`LocalMachine::new`].
-    pub fn decide_alone(&self, life: NodeLife, rest: Duration) {
+    /// Allows this life to decide alone in directories that are delegated to it.
+    /// `backoff`: see [`LocalMachine::new`].
+    pub fn decide_alone(&self, life: NodeLife, backoff: Duration) {
         let applied = self.applied();
-        *self.local.lock() = Some(LocalMachine::new(life, rest, self.state(), applied));
+        *self.local.lock() = Some(LocalMachine::new(life, backoff, self.state(), applied));
     }
 
     /// Calls `act` with what this node decides alone; none if it may not.
@@ -199,13 +199,15 @@ impl Replica {
     /// Decides a command here, or tells where it has to be decided. `now`: time on the boot clock.
     pub fn decide(&self, command: Command, now: Duration) -> Decision {
         let mut local = self.local.lock();
-        let Some(machine) = local.as_mut() else { return Decision::in_log(command) };
+        let Some(machine) = local.as_mut() else {
+            return Decision::InLog(command, Footprint::default());
+        };
         let (decision, applied) = machine.decide(command, now);
         if let Some(applied) = applied {
             machine.publish_decision(&mut self.published.write());
             drop(local);
             self.decided_alone.notify_one();
-            self.pass_on_steps(vec![applied]);
+            self.pass_on_step(applied);
         }
         decision
     }
@@ -213,29 +215,6 @@ impl Replica {
     /// Resolves once this node has decided something alone since the last call. One task at a time.
     pub async fn decided_alone(&self) {
         self.decided_alone.notified().await;
-    }
-
-    /// Carries out deadlines of what this node decides alone.
-    pub fn tick_local(&self, now: Duration) {
-        let mut local = self.local.lock();
-        let Some(machine) = local.as_mut() else { return };
-        let Some(applied) = machine.tick(now) else { return };
-        *self.published.write() = machine.published();
-        drop(local);
-        self.pass_on_steps(vec![applied]);
-    }
-
-    /// Reads the state of files ([`LocalMachine::states_to_record`]). Requests that waited for them here are woken, to be
-    /// submitted to the log.
-    pub fn states_to_record(&self, files: &BTreeSet<FileKey>) -> Option<Option<Vec<RecordedFile>>> {
-        let states = self.with_local(|local| local.states_to_record(files))?;
-        let moved = self.with_local(|local| local.moved()).unwrap_or_default();
-        let mut book = self.book.lock();
-        for wait in moved {
-            // The receivers notice that their sender is gone.
-            book.waits.remove(&wait);
-        }
-        Some(states)
     }
 
     /// Ends the recording of files.
@@ -248,32 +227,26 @@ impl Replica {
     }
 
     /// Passes on the results of what this node has decided alone.
-    fn pass_on_steps(&self, steps: Steps) {
+    fn pass_on_step(&self, step: Applied) {
         let index = self.applied();
-        for step in steps {
-            let effects = (0..).zip(step.effects);
-            let effects =
-                effects.map(|(ordinal, effect)| (EffectId { index, ordinal }, effect)).collect();
-            self.pass_on(Batch { effects, changes: step.changes, ..Batch::default() }, None);
-        }
+        let effects = (0..).zip(step.effects);
+        let effects =
+            effects.map(|(ordinal, effect)| (EffectId { index, ordinal }, effect)).collect();
+        self.pass_on(Batch { effects, changes: step.changes, ..Batch::default() }, None);
     }
 
     /// Publishes the results of a batch.
     pub fn publish(&self, state: Arc<State>, applied: u64, batch: Batch) {
-        let steps = {
-            let mut local = self.local.lock();
-            let (shown, steps) = match local.as_mut() {
-                Some(machine) => {
-                    let steps = machine.follow(state, applied);
-                    (machine.published(), steps)
-                }
-                None => (state, Steps::new()),
-            };
-            *self.published.write() = shown;
-            steps
+        let mut local = self.local.lock();
+        *self.published.write() = match local.as_mut() {
+            Some(machine) => {
+                machine.follow(state, applied);
+                machine.published()
+            }
+            None => state,
         };
+        drop(local);
         self.pass_on(batch, Some(applied));
-        self.pass_on_steps(steps);
     }
 
     /// Passes results on. `applied`: the last entry of a batch from the log.

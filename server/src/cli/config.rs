@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use super::CommandResult;
 use super::node_selector::{ConfigFile, done};
-use crate::config::{DELEGATION_WARNING, NodeConfig};
+use crate::config::NodeConfig;
 use crate::host::certificates::CertificateFolder;
 
 /// Commands for settings files.
@@ -43,7 +43,7 @@ const EXAMPLE: &str = r#"A configuration file:
                                    # `holdfast cluster certificates --help`
   delegation = false               # default. true: the node decides without the
                                    # others in directories that only its clients
-                                   # use. Faster, but it can lose data
+                                   # use. Faster; see docs/guarantees.md
 
   [[cluster.peer]]                 # one entry for each node with which the
   id = 1                           # cluster begins, including this one
@@ -133,9 +133,6 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     let config = NodeConfig::load(&file)?;
     for missing in missing_on_this_host(&config) {
         eprintln!("warning: {missing}");
-    }
-    if config.delegation {
-        eprintln!("warning: {DELEGATION_WARNING}");
     }
     done(format_args!("{}: {}", file.display(), text(&config)))
 }

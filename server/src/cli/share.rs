@@ -114,8 +114,8 @@ pub struct AddArguments {
     /// [default: true, once every node supports it]
     #[arg(long, value_name = "yes|no", num_args = 0..=1, default_missing_value = "true", value_parser = yes_or_no)]
     follow_links: Option<bool>,
-    /// Record each durable handle on a majority of the nodes before its client gets the answer. By default that happens
-    /// within a tenth of a second, so that a client can lose a handle if the node fails in that time
+    /// Record each durable handle on a majority of the nodes before its client gets the answer. Otherwise a node with
+    /// delegation does that within a tenth of a second, so that a client can lose a handle if the node fails in that time
     #[arg(long, action = ArgAction::Set, value_name = "yes|no", num_args = 0..=1, require_equals = true, default_value = "false", default_missing_value = "true", hide_default_value = true, value_parser = yes_or_no)]
     record_durable_first: bool,
     /// Leave out files and folders that the user may not read when a client lists a folder

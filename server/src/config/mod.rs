@@ -40,9 +40,6 @@ pub use witness::WitnessSettings;
 const DEFAULT_SMB_LISTEN: &str = "0.0.0.0:445";
 /// The most nodes of a cluster. All of them vote.
 pub const NODES_MAX: usize = 9;
-/// What `config check` and a starting node report if delegation is switched on.
-pub const DELEGATION_WARNING: &str = "cluster.delegation is on: it can lose acknowledged writes and \
-    let two clients open a file exclusively. Remove the setting unless the data is disposable";
 
 /// Configuration of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,8 +61,7 @@ pub struct NodeConfig {
     /// Folder of this node's certificate and of the authorities that it trusts. `None`: the nodes
     /// communicate in plain text, which is allowed only over loopback.
     pub certificates: Option<PathBuf>,
-    /// The node may decide alone beneath directories that no other node uses. Off by default: see
-    /// [`DELEGATION_WARNING`].
+    /// The node may decide alone in directories that no other node uses.
     pub delegation: bool,
     /// Paths of the volumes of the shared storage on this host.
     pub volumes: BTreeMap<VolumeId, PathBuf>,

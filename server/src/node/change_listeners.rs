@@ -29,6 +29,11 @@ impl ChangeListener for ChangeListeners {
                     volume.names_unknown(Some(&of_volume.copied().collect::<Vec<FileKey>>()));
                 }
             }
+            if let Change::Returned { dir } = change
+                && let Some(volume) = self.volumes.get(&dir.volume)
+            {
+                volume.names_unknown(Some(&[*dir]));
+            }
             for name in names(change).into_iter().flatten() {
                 self.tunnel.record_change(&name);
                 if let Some(volume) = self.volumes.get(&name.dir.volume) {
@@ -53,6 +58,9 @@ fn names(change: &Change) -> [Option<NameChange>; 2] {
         Change::Added { place, .. } => [None, told(place, true)],
         Change::Removed { place, .. } => [told(place, false), None],
         Change::Renamed { from, to, .. } => [told(from, false), told(to, true)],
-        Change::Modified { .. } | Change::Doomed { .. } | Change::Unknown { .. } => [None, None],
+        Change::Modified { .. }
+        | Change::Doomed { .. }
+        | Change::Returned { .. }
+        | Change::Unknown { .. } => [None, None],
     }
 }

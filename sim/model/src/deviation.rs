@@ -69,6 +69,8 @@ deviations! {
         "The first CHANGE_NOTIFY of an open may report changes from shortly before it.";
     DeletionRace, "deletion-race", "[MS-FSA] 2.1.5.15.3",
         "Deleting a directory succeeds although a name is added to it at the same moment. The directory then stays.";
+    DeletionLostWithNode, "deletion-lost-with-node", "[MS-SMB2] 3.3.7.1",
+        "On a share that is not continuously available, an open that is lost with its node may not delete its file.";
 }
 
 impl Deviation {
@@ -89,6 +91,7 @@ impl Deviation {
         Deviation::LeaseLostToLocks,
         Deviation::EarlyChanges,
         Deviation::DeletionRace,
+        Deviation::DeletionLostWithNode,
     ];
 }
 

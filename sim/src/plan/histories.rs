@@ -32,8 +32,6 @@ impl Plan {
         self.calm = Duration::from_secs(3_600);
         self.slow_storage = self.slow_storage.min(Duration::from_millis(100));
         self.extras.further.clear();
-        // Delegation is known to give wrong answers. A plan file can switch it on.
-        self.extras.delegation = None;
         let is_healthy = self.seed.is_multiple_of(HEALTHY_ONE_IN);
         let end = self.faulty;
         // The first version of the state machine has neither hard links nor today's renames.

@@ -31,7 +31,7 @@ pub use faults::{Effect, Fault, GapFreeze, ONE_KIND, ReplyFault, Target};
 pub use smaller::Oddity;
 
 /// Planted bugs that show only where nodes decide alone.
-const DELEGATION_BUGS: [PlantedBug; 10] = [
+const DELEGATION_BUGS: [PlantedBug; 12] = [
     PlantedBug::RecordedDuringStep,
     PlantedBug::DelegatedWhileUsed,
     PlantedBug::RecordedWithoutLocks,
@@ -42,10 +42,14 @@ const DELEGATION_BUGS: [PlantedBug; 10] = [
     PlantedBug::SecondNameUnnoticed,
     PlantedBug::ReturnedDuringStep,
     PlantedBug::OpenedAloneBeneathRename,
+    PlantedBug::WaitingRequestUnpinned,
+    PlantedBug::ListingChangedAlone,
 ];
 
 /// Planted bugs that show only to a client that probes two nodes.
-const PROBED_BUGS: [PlantedBug; 8] = [
+const PROBED_BUGS: [PlantedBug; 12] = [
+    PlantedBug::RecordedWithoutLocks,
+    PlantedBug::DecidedWhileRecorded,
     PlantedBug::ReleasedUnsynced,
     PlantedBug::ReadIndexReused,
     PlantedBug::RecordedDuringStep,
@@ -54,6 +58,8 @@ const PROBED_BUGS: [PlantedBug; 8] = [
     PlantedBug::SecondNameUnnoticed,
     PlantedBug::ReturnedDuringStep,
     PlantedBug::OpenedAloneBeneathRename,
+    PlantedBug::WaitingRequestUnpinned,
+    PlantedBug::ListingChangedAlone,
 ];
 
 /// Bugs that need a power cut while a part of the log is made or removed, which few ordinary runs have.

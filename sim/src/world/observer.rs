@@ -1,7 +1,7 @@
 //! Records which entries nodes apply and which responses they send.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -30,8 +30,6 @@ struct Seen {
     index: u64,
     lives: Vec<Standing>,
     diff: StateDiff,
-    /// Compares the states that each incarnation decides alone.
-    diffs_alone: BTreeMap<NodeLife, StateDiff>,
     /// Submits that were refused.
     refused: BTreeSet<SubmitId>,
     /// Submits that have moved files into the log.
@@ -120,11 +118,6 @@ pub fn watch(world: &Arc<World>) {
                         tell_ends(&world, &mut seen, state, *index, &entry.command);
                     }
                 }
-            }
-            Observed::DecidedAlone { life, entry, state } => {
-                let mut seen = seen.borrow_mut();
-                let turn = seen.diffs_alone.entry(*life).or_default().turn_alone(entry, state);
-                turn.into_iter().for_each(|event| world.recorder.record(event));
             }
             Observed::Unreadable { index } => {
                 let index = *index;

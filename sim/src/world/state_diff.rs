@@ -35,15 +35,6 @@ impl StateDiff {
         events
     }
 
-    /// Processes the next command that a node has decided alone. Only the ends of breaks are reported: opens and leases
-    /// also leave that node's state when they move into the log.
-    pub fn turn_alone(&mut self, entry: &Entry, after: &State) -> Vec<Event> {
-        let events = self.breaks(entry, after);
-        self.note_told(after);
-        self.before = after.clone();
-        events
-    }
-
     fn opens(&self, after: &State) -> Vec<Event> {
         let mut events = Vec::new();
         let mut ended: Vec<(OpenId, u64)> = Vec::new();

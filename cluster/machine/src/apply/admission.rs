@@ -54,9 +54,8 @@ impl Transition<'_> {
         let is_refused = matches!(outcome, Outcome::Refused(_));
         let repeatable = matches!(command, Command::Tick | Command::JoinNode { .. })
             || is_refused && planted::is(PlantedBug::RefusalForgotten);
-        // A decision of the node alone is never submitted again. Only who waits has to find the outcome.
-        let is_told = self.is_local && !matches!(outcome, Outcome::Waiting(_));
-        if repeatable || is_told || !self.state.counts(life) {
+        // A decision of the node alone is never submitted again.
+        if repeatable || self.trace.is_some() || !self.state.counts(life) {
             return;
         }
         debug_assert!(self.state.windows.len() <= limits::NODES);

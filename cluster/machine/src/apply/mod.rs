@@ -22,6 +22,7 @@ pub mod opens;
 pub mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 
 use holdfast_proto::types::FileKey;
 use imbl::OrdSet;
@@ -31,7 +32,7 @@ use crate::command::{Command, NodeLife, SubmitId};
 use crate::effect::Effect;
 use crate::outcome::{Outcome, Refusal};
 use crate::sometimes;
-use crate::state::{Applied, NameKey, SortedLocks, State, WaitNumber, WaitOn};
+use crate::state::{Applied, NameKey, SortedLocks, State, Trace, WaitNumber, WaitOn};
 use admission::Admission;
 
 /// One entry being applied.
@@ -45,8 +46,8 @@ pub(crate) struct Transition<'a> {
     touched_files: BTreeSet<FileKey>,
     /// Names that are free again, with the requests that waited for them.
     freed_names: BTreeMap<NameKey, OrdSet<WaitNumber>>,
-    /// The node decides this alone: the entry is in no log.
-    pub(crate) is_local: bool,
+    /// Present if a node decides this alone: the entry is in no log.
+    trace: Option<Trace>,
     /// The sorted locks of the file for which many ranges were tested last.
     sorted_locks: Option<(FileKey, SortedLocks)>,
 }
@@ -77,13 +78,13 @@ impl<'a> Transition<'a> {
             changes: Vec::new(),
             touched_files: BTreeSet::new(),
             freed_names: BTreeMap::new(),
-            is_local: false,
+            trace: None,
             sorted_locks: None,
         }
     }
 
     /// Carries the command out, unless it was carried out before.
-    pub(crate) fn run(mut self, command: &Command) -> Applied {
+    pub(crate) fn run(&mut self, command: &Command) -> Applied {
         let outcome = match self.admit(command) {
             Admission::Repeat(outcome) => outcome.as_ref().clone(),
             Admission::Refuse(refusal) => Outcome::Refused(refusal),
@@ -94,7 +95,14 @@ impl<'a> Transition<'a> {
                 outcome
             }
         };
-        Applied { outcome, effects: self.effects, changes: self.changes }
+        Applied { outcome, effects: take(&mut self.effects), changes: take(&mut self.changes) }
+    }
+
+    /// Carries the command out for a node that decides alone, and traces what it touches.
+    pub(crate) fn run_alone(mut self, command: &Command) -> (Applied, Trace) {
+        self.trace = Some(Trace::default());
+        let applied = self.run(command);
+        (applied, self.trace.unwrap_or_default())
     }
 
     fn carry_out(&mut self, command: &Command) -> Outcome {

@@ -12,11 +12,22 @@ use crate::state::{Binding, FileState, Lease, LeaseId, Open};
 impl Transition<'_> {
     /// The state of a file, created if there is none.
     pub(super) fn file_mut(&mut self, key: FileKey) -> &mut FileState {
-        Arc::make_mut(self.state.files.entry(key).or_default())
+        self.trace_write(key);
+        let State { files, counterpart, .. } = &mut *self.state;
+        // A local step that writes a file of the log is dropped. Until it ends, it works on a copy.
+        let in_log = || counterpart.as_ref().and_then(|log| log.files.get(&key)).cloned();
+        Arc::make_mut(files.entry(key).or_insert_with(|| in_log().unwrap_or_default()))
+    }
+
+    fn trace_write(&mut self, file: FileKey) {
+        if let Some(trace) = &mut self.trace {
+            trace.written_files.insert(file);
+        }
     }
 
     /// Marks a file: the requests that wait there are decided again.
     pub(super) fn touch(&mut self, file: FileKey) {
+        self.trace_write(file);
         self.touched_files.insert(file);
     }
 
@@ -36,6 +47,7 @@ impl Transition<'_> {
     /// Changes an open in place.
     pub(super) fn change_open(&mut self, id: OpenId, change: impl FnOnce(&mut Open)) {
         let Some(file) = self.state.file_of(id) else { return };
+        self.trace_write(file);
         let State { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
         if let Some((before, open)) = Arc::make_mut(state).opens.change(id, change) {
@@ -47,6 +59,7 @@ impl Transition<'_> {
     /// thousands of opens.
     pub(super) fn bind_open(&mut self, id: OpenId, binding: Binding) {
         let Some(file) = self.state.file_of(id) else { return };
+        self.trace_write(file);
         let State { files, indexes, .. } = &mut *self.state;
         let Some(state) = files.get_mut(&file) else { return };
         Arc::make_mut(state).opens.bind(id, |open| {

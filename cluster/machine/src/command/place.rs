@@ -61,7 +61,7 @@ impl Place {
     }
 
     /// Approximate memory that an open needs for its place, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.path.len() + limits::ANCESTOR_BYTES * self.ancestors.len()
     }
 

@@ -1,42 +1,43 @@
-//! What a node decides by itself beneath its delegated directories: a state of its own, to which the same rules apply.
+//! What a node decides by itself in its delegated directories: a state of its own, to which the same rules apply.
 //!
-//! The node adds this state to the replicated one that it publishes to itself, so that queries find both. Sessions,
-//! shares, users and nodes are always those of the replicated state.
+//! The node adds this state to the replicated one that it publishes to itself, so that queries find both. Time,
+//! sessions, shares, users and nodes are always those of the replicated state.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_proto::types::{FileKey, OpenId, SessionId};
 
-use super::{Beneath, State, WaitOn};
-use crate::command::{Command, IntentId, RecordedFile, SubmitId};
-use crate::log_time::LogTime;
+use super::{Beneath, State};
+use crate::command::{IntentId, RecordedFile};
 use crate::planted::{self, PlantedBug};
 
 impl State {
     /// The replicated state with what this node decides by itself.
     pub fn with_decided_here(&self, decided_here: Arc<State>) -> State {
-        State { decided_here: Some(decided_here), ..self.clone() }
+        State { counterpart: Some(decided_here), ..self.clone() }
     }
 
     /// Replaces what this node decides by itself, in a state that [`Self::with_decided_here`] has made.
     pub fn show_decided_here(&mut self, decided_here: Arc<State>) {
-        self.decided_here = Some(decided_here);
+        self.counterpart = Some(decided_here);
     }
 
     /// True if this node decides by itself about the open and the directory in which it lies. No other node can then have
     /// a lease on that directory.
     pub fn decides_alone_about(&self, open: OpenId) -> bool {
-        self.decided_here.as_ref().is_some_and(|here| here.file_of(open).is_some())
+        self.counterpart.as_ref().is_some_and(|here| here.file_of(open).is_some())
     }
 
     /// True if this node has decided by itself about a CREATE that is under way.
     pub fn is_intent_of_this_node_alone(&self, intent: IntentId) -> bool {
-        self.decided_here.as_ref().is_some_and(|here| here.intents.contains_key(&intent))
+        self.counterpart.as_ref().is_some_and(|here| here.intents.contains_key(&intent))
     }
 
     /// Takes over everything from the replicated state that this node cannot decide by itself.
     pub fn follow(&mut self, replicated: &State) {
+        self.time = replicated.time;
         self.cluster = replicated.cluster.clone();
         self.nodes = replicated.nodes.clone();
         self.shares = replicated.shares.clone();
@@ -54,6 +55,11 @@ impl State {
         self.sessions.ptr_eq(&other.sessions)
     }
 
+    /// True if both have the same waiting requests. As with sessions, false does not mean that they differ.
+    pub fn has_same_waits(&self, other: &State) -> bool {
+        self.waits.ptr_eq(&other.waits)
+    }
+
     /// The sessions that have something open.
     pub fn sessions_with_opens(&self) -> impl Iterator<Item = SessionId> {
         let mut next = self.indexes.session_opens.get_min().map(|(session, _)| *session);
@@ -65,26 +71,27 @@ impl State {
         })
     }
 
-    /// True if there are no files, storage steps or waiting requests.
+    /// True if there are no files or storage steps.
     pub fn is_unused(&self) -> bool {
-        self.files.is_empty()
-            && self.intents.is_empty()
-            && self.duties.is_empty()
-            && self.waits.is_empty()
-    }
-
-    /// True if a storage step is under way beneath a directory.
-    pub fn has_steps_beneath(&self, dir: FileKey) -> bool {
-        self.beneath(dir).any(|what| !matches!(what, Beneath::Open(_)))
+        self.files.is_empty() && self.intents.is_empty() && self.duties.is_empty()
     }
 
     /// True if a storage step is under way that changes the listing of a directory.
     pub fn has_steps_in(&self, dir: FileKey) -> bool {
-        self.beneath(dir).any(|what| match what {
-            Beneath::Open(_) => false,
-            Beneath::Intent(id) => self.intent(id).is_some_and(|it| it.place.listed_in() == dir),
-            Beneath::Duty(id) => self.duty(id).is_some_and(|it| it.duty.dirs().contains(&dir)),
-        })
+        self.listed_in(dir).any(|what| !matches!(what, Beneath::Open(_)))
+    }
+
+    /// The open files of a directory.
+    pub fn open_files_in(&self, dir: FileKey) -> BTreeSet<FileKey> {
+        let file = |what| match what {
+            Beneath::Open(open) => self.file_of(open),
+            Beneath::Intent(_) | Beneath::Duty(_) => None,
+        };
+        self.listed_in(dir).filter_map(file).collect()
+    }
+
+    fn listed_in(&self, dir: FileKey) -> impl Iterator<Item = Beneath> {
+        self.beneath(dir).filter(move |what| self.is_listed_in(*what, dir))
     }
 
     /// Gives out ids from `first` on.
@@ -99,24 +106,13 @@ impl State {
         self.counters.open.max(self.counters.intent).max(self.counters.duty)
     }
 
-    /// The state of a file, to be recorded in the log. Its deadlines are moved to replicated time.
-    pub fn to_record(&self, file: FileKey, replicated: LogTime) -> Option<RecordedFile> {
-        let mut state = self.files.get(&file)?.as_ref().clone();
-        let moved =
-            |deadline: LogTime| LogTime(replicated.0 + deadline.0.saturating_sub(self.time.0));
+    /// The state of a file, to be recorded in the log.
+    pub fn to_record(&self, file: FileKey) -> Option<RecordedFile> {
+        let mut state = Arc::clone(self.files.get(&file)?);
         if planted::is(PlantedBug::RecordedWithoutLocks) {
-            state.locks.clear();
+            Arc::make_mut(&mut state).locks.clear();
         }
-        let leases: Vec<_> = state.leases.keys().copied().collect();
-        for lease in leases {
-            let breaking = state.lease_mut(lease).and_then(|lease| lease.breaking.as_mut());
-            if let Some(timer) = breaking.and_then(|breaking| breaking.timer.as_mut())
-                && !planted::is(PlantedBug::BreakDeadlineNotMoved)
-            {
-                timer.deadline = moved(timer.deadline);
-            }
-        }
-        Some(RecordedFile { file, state: Arc::new(state) })
+        Some(RecordedFile { file, state })
     }
 
     /// Forgets a file that is decided in the log from now on.
@@ -124,19 +120,5 @@ impl State {
         if let Some(state) = self.files.remove(&file) {
             self.indexes.unlink_file(file, &state);
         }
-    }
-
-    /// Removes the requests that wait for a file, so that they can be submitted to the log.
-    pub fn take_waits_for(&mut self, file: FileKey) -> Vec<(SubmitId, Command)> {
-        let waiting = self.waits.iter().filter(|(_, wait)| wait.on == WaitOn::File(file));
-        let waiting: Vec<_> = waiting.map(|(number, wait)| (*number, Arc::clone(wait))).collect();
-        for (number, wait) in &waiting {
-            self.indexes.unlink_wait(*number, wait);
-            self.waits.remove(number);
-            if let Some(state) = self.files.get_mut(&file) {
-                Arc::make_mut(state).waiters.remove(number);
-            }
-        }
-        waiting.into_iter().map(|(_, wait)| (wait.submit, wait.command.clone())).collect()
     }
 }

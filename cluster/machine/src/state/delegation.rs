@@ -1,19 +1,21 @@
-//! Delegations: directories beneath which one node decides alone, without entries in the log.
+//! Delegations: directories in which one node decides alone, without entries in the log.
 //!
-//! Each file beneath such a directory is decided in one place. Files that have a row in the replicated state are decided
-//! in the log, also by their holder. All others are the holder's, which keeps their state in memory. No other node may
-//! open, create or rename anything there until the holder has returned the directory or its life has ended.
+//! A delegation names its directory by key and covers the names and files directly in it, so that it does not depend on
+//! any path. No other node may open, create or rename anything there, or open the directory itself, until the holder has
+//! returned it or its life has ended. Before version 9, a delegation covered the whole tree beneath its directory.
 //!
-//! The holder must not open the same file in both places. It records the state of a file in the log before it submits a
-//! command about it ([`crate::command::Command::RecordFiles`]).
+//! Each file is decided in one place. Files that have a row in the replicated state are decided in the log, also by their
+//! holder. The holder keeps the state of all others in memory, and records it before it submits a command about one of
+//! them ([`crate::command::Command::RecordFiles`]).
 
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, VolumeId};
 
-use super::{Beneath, NameKey, Open, State, WaitNumber, limits};
+use super::{Beneath, FileState, NameKey, Open, State, WaitNumber, limits};
 use crate::command::{Command, NodeLife, Place, SubmitId};
 use crate::planted::{self, PlantedBug};
+use crate::version::DELEGATION_BY_DIRECTORY;
 
-/// A directory beneath which one node decides alone.
+/// A directory in which one node decides alone.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Delegation {
     pub holder: NodeLife,
@@ -24,6 +26,17 @@ pub struct Delegation {
     pub since: u64,
     /// The first of [`limits::DELEGATED_IDS`] ids of opens, intents and duties that the holder gives out.
     pub first_id: u64,
+}
+
+impl Delegation {
+    /// True if `place` was reached through the same directories as the delegated one. If not, a rename of one of them
+    /// would not recall the delegation.
+    pub fn has_same_ancestors(&self, place: &Place) -> bool {
+        match place.ancestors.split_last() {
+            Some((parent, above)) => *parent == self.place.parent && above == self.place.ancestors,
+            None => self.place.path.is_empty(),
+        }
+    }
 }
 
 /// The directories above a place, its own directory included.
@@ -47,12 +60,34 @@ impl State {
         self.delegations.get(&dir)
     }
 
-    /// The delegated directory that is `file` itself, or above `place`.
-    pub fn delegated_at(&self, place: &Place, file: Option<FileKey>) -> Option<FileKey> {
-        if self.delegations.is_empty() {
-            return None;
-        }
-        above(place).chain(file).find(|dir| self.delegations.contains_key(dir))
+    /// True if a delegation covers one directory, and not the tree beneath it.
+    pub fn delegates_by_directory(&self) -> bool {
+        self.version() >= DELEGATION_BY_DIRECTORY
+    }
+
+    /// The delegated directories that cover `place`, or are `file` itself.
+    pub(crate) fn delegated_at(
+        &self,
+        place: &Place,
+        file: Option<FileKey>,
+    ) -> impl Iterator<Item = FileKey> {
+        let (tree, directory) = match self.delegates_by_directory() {
+            true => (None, Some(place.listed_in())),
+            false => (Some(above(place)), None),
+        };
+        let covering = tree.into_iter().flatten().chain(directory).chain(file);
+        covering.filter(|dir| self.delegations.contains_key(dir)).take(self.delegations_seen())
+    }
+
+    /// How many delegations a search finds. Entries before version 9 were decided by the first one alone.
+    fn delegations_seen(&self) -> usize {
+        if self.delegates_by_directory() { usize::MAX } else { 1 }
+    }
+
+    /// The holder of the delegation that covers `place`.
+    pub(crate) fn holder_at(&self, place: &Place) -> Option<NodeLife> {
+        let dir = self.delegated_at(place, None).next()?;
+        self.delegation(dir).map(|delegation| delegation.holder)
     }
 
     /// The delegations in whose way a command stands: their holders must return them before it can be decided.
@@ -65,7 +100,7 @@ impl State {
             self.delegation(*dir).is_some_and(|it| it.holder != life || who.sequence <= it.since)
         };
         let reached =
-            |place: &Place, file: Option<FileKey>| self.delegated_at(place, file).filter(is_others);
+            |place: &Place, file: Option<FileKey>| self.delegated_at(place, file).find(is_others);
         match command {
             Command::OpenFile { place, file, .. } => reached(place, Some(*file)),
             Command::BeginCreate { place, target, .. } => reached(place, *target),
@@ -75,15 +110,20 @@ impl State {
             Command::BeginRename { open, to, replace, .. } => {
                 let file = self.file_of(open.open)?;
                 // The places that the holder knows would be out of date.
-                let moved = || self.delegated_in(file);
+                let moved = || {
+                    let is_ignored = planted::is(PlantedBug::OpenedAloneBeneathRename);
+                    self.delegated_in(file).find(|_| !is_ignored)
+                };
                 // The file would take the opens of other nodes with it.
-                let brings =
-                    || self.delegated_at(to, None).filter(|_| !self.is_used_only_by(life, file));
+                let brings = || {
+                    self.delegated_at(to, None)
+                        .find(|_| !self.is_used_only_by(life, file, |_| true))
+                };
                 reached(to, *replace).or_else(moved).or_else(brings)
             }
             Command::WatchTree { open } => {
                 let file = self.file_of(open.open)?;
-                self.delegated_in(file).filter(is_others)
+                self.delegated_in(file).find(is_others)
             }
             Command::RemoveShare { name } => {
                 let volume = self.share_by_name(name)?.settings.volume;
@@ -109,26 +149,56 @@ impl State {
         others.find(|(dir, it)| dir.volume == volume && is_above(&it.place)).map(|(dir, _)| *dir)
     }
 
-    /// A delegated directory that is `dir` or lies beneath it.
-    fn delegated_in(&self, dir: FileKey) -> Option<FileKey> {
-        let found =
-            self.delegations.iter().find(|(key, it)| **key == dir || is_beneath(&it.place, dir));
-        found.map(|(key, _)| *key)
+    /// The delegated directories that are `dir` or lie beneath it.
+    fn delegated_in(&self, dir: FileKey) -> impl Iterator<Item = FileKey> {
+        let inside =
+            self.delegations().filter(move |(key, it)| *key == dir || is_beneath(&it.place, dir));
+        inside.map(|(key, _)| key).take(self.delegations_seen())
     }
 
-    /// True if `life` can decide alone beneath a directory: no other node has anything open or under way there, and
-    /// none watches the tree above it.
+    /// True if `life` can decide alone in a directory: no other node has anything open or under way there, and none
+    /// watches the tree above it.
     pub fn can_delegate(&self, life: NodeLife, dir: FileKey, place: &Place) -> bool {
-        let known = self.delegated_at(place, Some(dir)).or_else(|| self.delegated_in(dir));
+        let known = match self.delegates_by_directory() {
+            true => self.delegation(dir).map(|_| dir),
+            false => self.delegated_at(place, Some(dir)).chain(self.delegated_in(dir)).next(),
+        };
         let is_renewal = known == Some(dir) && self.delegations[&dir].holder == life;
         let has_room = self.delegations.len() < limits::DELEGATIONS;
+        let is_covered = |what| self.is_covered_by(what, dir);
         self.counts(life)
             && (known.is_none() && has_room || is_renewal)
             // Another node may be about to open the directory that it has just made, or to move it.
             && self.reservation(&NameKey::of(place)).is_none()
+            && !self.may_be_moved(dir, place)
             && !above(place).any(|above| self.is_tree_watched(above, life))
-            && (planted::is(PlantedBug::DelegatedWhileUsed) || self.is_used_only_by(life, dir))
+            && (planted::is(PlantedBug::DelegatedWhileUsed)
+                || self.is_used_only_by(life, dir, is_covered))
             && !self.is_waited_for_by_others(life, dir)
+    }
+
+    /// True if a rename of the directory, or of one above it, may be waiting. A rename recalls delegations only when it
+    /// is submitted.
+    fn may_be_moved(&self, dir: FileKey, place: &Place) -> bool {
+        let may_move = |dir| self.file(dir).is_some_and(FileState::may_move);
+        self.delegates_by_directory()
+            && above(place).chain([dir]).any(may_move)
+            && !planted::is(PlantedBug::OpenedAloneBeneathRename)
+    }
+
+    /// True if a delegation of `dir` covers something that is beneath it.
+    fn is_covered_by(&self, what: Beneath, dir: FileKey) -> bool {
+        !self.delegates_by_directory() || self.is_listed_in(what, dir)
+    }
+
+    /// True if an open or a storage step concerns a name directly in `dir`.
+    pub(super) fn is_listed_in(&self, what: Beneath, dir: FileKey) -> bool {
+        let is_in = |place: &Place| place.listed_in() == dir;
+        match what {
+            Beneath::Open(id) => self.open(id).is_some_and(|open| is_in(&open.place)),
+            Beneath::Intent(id) => self.intent(id).is_some_and(|intent| is_in(&intent.place)),
+            Beneath::Duty(id) => self.duty(id).is_some_and(|it| it.places().into_iter().any(is_in)),
+        }
     }
 
     fn is_tree_watched(&self, dir: FileKey, except: NodeLife) -> bool {
@@ -137,15 +207,27 @@ impl State {
             .is_some_and(|state| state.opens().any(|open| open.watches_tree && others(open)))
     }
 
-    fn is_used_only_by(&self, life: NodeLife, dir: FileKey) -> bool {
+    fn is_used_only_by(
+        &self,
+        life: NodeLife,
+        dir: FileKey,
+        counts: impl Fn(Beneath) -> bool,
+    ) -> bool {
         let has_more = self.beneath(dir).nth(limits::DELEGATED_ROWS).is_some();
-        !has_more && self.used_by_others(life, dir).is_none()
+        !has_more && self.used_by_others(life, dir, counts).is_none()
     }
 
-    /// Something that another node has open or under way in a directory, or the directory itself.
-    fn used_by_others(&self, life: NodeLife, dir: FileKey) -> Option<Beneath> {
+    /// Something beneath a directory that `counts` and that another node has open or under way, or its open of the
+    /// directory itself.
+    fn used_by_others(
+        &self,
+        life: NodeLife,
+        dir: FileKey,
+        counts: impl Fn(Beneath) -> bool,
+    ) -> Option<Beneath> {
         let others = |open: &Open| open.bound_to().is_some_and(|(bound, _)| bound != life);
-        let mut inside = self.beneath(dir).take(limits::DELEGATED_ROWS);
+        let mut inside =
+            self.beneath(dir).take(limits::DELEGATED_ROWS).filter(|what| counts(*what));
         let found = inside.find(|what| match what {
             Beneath::Open(open) => self.open(*open).is_some_and(others),
             Beneath::Intent(id) => self.intent(*id).is_some_and(|intent| intent.owner != life),
@@ -191,18 +273,20 @@ impl State {
             .map(|(dir, it)| (it.holder, dir))
     }
 
-    /// Checks that delegated directories do not overlap, that their holders live, and that no other node uses them.
+    /// Checks that delegations do not overlap, that their holders live, and that no other node uses them.
     pub(crate) fn check_delegations(&self) -> Result<(), String> {
         for (dir, delegation) in self.delegations() {
             let holder = delegation.holder;
-            let above = self.delegated_at(&delegation.place, None);
-            if above.is_some_and(|above| above != dir) {
+            let above = self.delegated_at(&delegation.place, None).next();
+            if !self.delegates_by_directory() && above.is_some_and(|above| above != dir) {
                 return Err(format!("{dir} and {above:?} are delegated, and overlap"));
             }
             if self.is_cut_off(holder, dir.volume) {
                 return Err(format!("{dir} is delegated to {holder:?}, which is cut off"));
             }
-            if let Some(what) = self.used_by_others(holder, dir) {
+            if let Some(what) =
+                self.used_by_others(holder, dir, |what| self.is_covered_by(what, dir))
+            {
                 return Err(format!(
                     "{dir} is delegated to {holder:?}, and another node has {what:?}"
                 ));

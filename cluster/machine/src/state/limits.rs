@@ -22,8 +22,16 @@ pub const ADDRESSES: usize = 256;
 pub const LEFT_CLIENTS: usize = 16_384;
 /// Directories that are delegated to nodes.
 pub const DELEGATIONS: usize = 4_096;
-/// Ids that come with each delegation.
-pub const DELEGATED_IDS: u64 = 1 << 24;
+/// Ids that come with each delegation. At 1,000 delegations a second, [`OPEN_ID_END`] is reached after eight years.
+pub const DELEGATED_IDS: u64 = 1 << 18;
+/// Ids that came with each delegation of a tree, before version 9.
+pub const TREE_DELEGATED_IDS: u64 = 1 << 24;
+/// Opens of a file about which a node decides alone. With the next two limits, its state always fits into one entry.
+pub const LOCAL_OPENS: usize = 32;
+/// Byte-range locks of such a file.
+pub const LOCAL_LOCKS: usize = 1_024;
+/// Bytes of the place of such a file.
+pub const LOCAL_PLACE: usize = 2_048;
 /// Opens and waiting requests that are looked at before a directory is delegated. A directory with more is not.
 pub const DELEGATED_ROWS: usize = 4_096;
 /// Files whose state one entry records.

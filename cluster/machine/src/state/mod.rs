@@ -15,6 +15,7 @@ mod indexes;
 mod intent;
 mod invariants;
 pub mod limits;
+mod local_step;
 mod node;
 mod partial_fence;
 mod path_quota;
@@ -49,6 +50,8 @@ pub use file_state::{
 pub(crate) use file_state::{DeletedName, SortedLocks};
 pub use indexes::{Beneath, GuidUse};
 pub use intent::{DutyRecord, Intent, NameHolder};
+pub use local_step::LocalStep;
+pub(crate) use local_step::Trace;
 pub use node::{NodeEnd, NodeRecord, NodeStatus};
 pub(crate) use partial_fence::ScopedProof;
 pub(crate) use path_quota::surplus;
@@ -106,11 +109,11 @@ pub struct State {
     pub(crate) windows: OrdMap<NodeLife, SubmitHistory>,
     pub(crate) addresses: Addresses,
     pub(crate) indexes: Indexes,
-    /// Directories beneath which one node decides alone.
+    /// Directories in which one node decides alone.
     pub(crate) delegations: OrdMap<FileKey, Delegation>,
-    /// What this node decides by itself beneath the directories that are delegated to it. Queries find both. Set only in
-    /// the copies that a node publishes to itself, and never replicated.
-    pub(crate) decided_here: Option<Arc<State>>,
+    /// A second state whose files queries find, too. In the copies that a node publishes to itself, this is what it
+    /// decides alone. During a [`LocalStep`], it is the replicated state. Never replicated.
+    pub(crate) counterpart: Option<Arc<State>>,
 }
 
 /// One log entry, decoded.
@@ -137,20 +140,8 @@ pub struct Applied {
 impl State {
     /// Applies the entry at log index `index`: the only way to change the state.
     pub fn apply(&mut self, index: u64, entry: &Entry) -> Applied {
-        self.pass(entry);
-        Transition::new(self, index, entry.submit).run(&entry.command)
-    }
-
-    /// Applies what a node decides alone. `index`: the last log entry that the node has applied.
-    pub fn apply_alone(&mut self, index: u64, entry: &Entry) -> Applied {
-        self.pass(entry);
-        let mut transition = Transition::new(self, index, entry.submit);
-        transition.is_local = true;
-        transition.run(&entry.command)
-    }
-
-    fn pass(&mut self, entry: &Entry) {
         let elapsed = entry.elapsed_nanos.min(LogTime::STEP_MAX_NANOS);
         self.time = LogTime(self.time.0.saturating_add(elapsed));
+        Transition::new(self, index, entry.submit).run(&entry.command)
     }
 }

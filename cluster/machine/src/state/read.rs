@@ -225,7 +225,7 @@ impl State {
 
     /// The replicated state, and what this node decides by itself.
     fn parts(&self) -> impl Iterator<Item = &State> {
-        std::iter::once(self).chain(self.decided_here.as_deref())
+        std::iter::once(self).chain(self.counterpart.as_deref())
     }
 
     /// Every file that is open, waited for or about to be changed.

@@ -80,8 +80,11 @@ impl State {
     /// would wait, or if only another node than that of `life` knows.
     pub fn allows_transient(&self, life: NodeLife, open: TransientOpen<'_>) -> bool {
         let TransientOpen { terms, file, place, .. } = open;
-        let delegation = self.delegated_at(place, Some(file)).and_then(|dir| self.delegation(dir));
-        let is_known_here = delegation.is_none_or(|delegation| delegation.holder == life)
+        // Directories are always decided in the log.
+        let is_in_log = open.directory && self.delegates_by_directory();
+        let is_own = |dir| self.delegation(dir).is_some_and(|it| it.holder == life);
+        let is_known_here = is_in_log
+            || self.delegated_at(place, Some(file)).all(is_own)
             || planted::is(PlantedBug::TransientOpenIgnoresHolder);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };

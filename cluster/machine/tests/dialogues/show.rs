@@ -191,6 +191,7 @@ pub fn change(change: &Change) -> String {
             format!("{}{} is {}{over}", kind(*directory), from.path, to.path)
         }
         Change::Modified { place, filter } => format!("{} changed: {filter:?}", place.path),
+        Change::Returned { dir } => format!("f{} is returned", dir.file),
         Change::Doomed { dir } => format!("f{} is to go", dir.file),
         Change::Unknown { parents, above, filter } => {
             let files = |files: &BTreeSet<FileKey>| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::FileKey;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::command::{Command, RecordedFile};
 use crate::handle::SubmitError;
@@ -17,6 +17,9 @@ use crate::sometimes;
 const STEP_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// How long one attempt to record files may take.
 const ATTEMPT: Duration = Duration::from_secs(10);
+/// How long the log may have another state of a file that is to be recorded, and the pause between two attempts.
+const COLLISION_MAX: Duration = Duration::from_secs(10);
+const COLLISION_PAUSE: Duration = Duration::from_millis(50);
 /// Files in one entry, and opens at which no further file is added.
 const FILES_MAX: usize = 256;
 const OPENS_MAX: usize = 1_024;
@@ -33,7 +36,7 @@ pub async fn record(
     move_files(submitter, &files, None).await
 }
 
-/// Returns a delegated directory, so that other nodes can use what lies beneath it.
+/// Returns a delegated directory, so that other nodes can use what lies in it.
 ///
 /// # Errors
 /// This incarnation has ended.
@@ -63,7 +66,7 @@ async fn move_files(
         sleep(STEP_POLL_INTERVAL).await;
     }
     let states = loop {
-        match replica.states_to_record(files) {
+        match replica.with_local(|local| local.states_to_record(files)) {
             Some(Some(states)) => break states,
             // A storage step changes one of them at the moment.
             Some(None) => sleep(STEP_POLL_INTERVAL).await,
@@ -97,27 +100,30 @@ fn in_parts(files: Vec<RecordedFile>) -> Vec<Vec<RecordedFile>> {
     parts
 }
 
-/// Submits until the log has the files: meanwhile, nothing is decided about them. All attempts have one number, because a
-/// state that is recorded twice would bring closed files back. Files that are too much for one entry are divided.
+/// Submits until the log has the files: meanwhile, nothing is decided about them. Attempts without an outcome have one
+/// number, because a state that is recorded twice would bring closed files back. Files that the log refuses are divided.
 async fn submit(
     submitter: &Arc<Submitter>,
     files: Vec<RecordedFile>,
     returned: Option<FileKey>,
 ) -> Result<(), SubmitError> {
     let mut parts = vec![(submitter.next_id(), files)];
+    let mut first_collision = None;
     while let Some((id, mut files)) = parts.pop() {
         let returned = returned.filter(|_| parts.is_empty());
         let command = Command::RecordFiles { files: files.clone(), returned };
         match submitter.submit_as(id, command, ATTEMPT).await {
-            Ok(Outcome::Refused(Refusal::InsufficientResources)) if files.len() > 1 => {
+            Ok(Outcome::Refused(Refusal::NodeGone)) => return Err(SubmitError::Ended),
+            Ok(Outcome::Refused(_)) if files.len() > 1 => {
                 let rest = files.split_off(files.len() / 2);
                 parts.extend([rest, files].map(|files| (submitter.next_id(), files)));
             }
             Ok(Outcome::Refused(refusal)) => {
-                tracing::error!(
-                    ?refusal,
-                    "the log refuses what this node has decided alone: closing the files"
-                );
+                sleep(COLLISION_PAUSE).await;
+                if first_collision.get_or_insert_with(Instant::now).elapsed() >= COLLISION_MAX {
+                    report_loss(&std::mem::take(&mut files), refusal);
+                }
+                parts.push((submitter.next_id(), files));
             }
             Ok(_) => {}
             Err(SubmitError::Ended) => return Err(SubmitError::Ended),
@@ -128,4 +134,15 @@ async fn submit(
         }
     }
     Ok(())
+}
+
+fn report_loss(files: &[RecordedFile], refusal: Refusal) {
+    for open in files.iter().flat_map(|file| file.state.opens()) {
+        tracing::error!(
+            path = open.place.path,
+            ?refusal,
+            "closing an open that conflicts with another node's: was the file moved or linked on the \
+             host while it was open? If programs on the host do that, set delegation = false"
+        );
+    }
 }

@@ -1,61 +1,58 @@
-//! Late records: durable opens that this node has decided alone get into the log once they have lived for a while.
+//! Late records: files that this node has decided about alone get into the log once they have had a durable open, or a
+//! deletion ahead, for a while.
 //!
-//! Most opens end sooner and never reach the log. If the node dies before an open is recorded, its client has to open the
-//! file again, as after the end of any other server.
+//! Most such opens end sooner and never reach the log. If the node dies before, it is like the end of any other server:
+//! the client has to open the file again, and a file that was to be deleted at its close stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use holdfast_proto::types::{FileKey, OpenId, SessionId};
+use holdfast_proto::types::FileKey;
 
 use super::LocalMachine;
 use crate::command::Durability;
-use crate::effect::Effect;
-use crate::outcome::Outcome;
-use crate::state::Applied;
+use crate::state::FileState;
 
-/// Age at which a durable open is recorded.
+/// Age at which such a state is recorded.
 const RECORDED_AFTER: Duration = Duration::from_millis(50);
 
-/// When durable opens were granted that are not in the log.
+/// When each file is to be recorded, on the boot clock.
 #[derive(Default)]
 pub(super) struct LateRecords {
-    since: BTreeMap<OpenId, Duration>,
+    due: BTreeMap<FileKey, Duration>,
 }
 
 impl LateRecords {
-    /// Notes the durable opens that a step has granted.
-    pub fn note(&mut self, applied: &Applied, now: Duration) {
-        let settled = applied.effects.iter().filter_map(|effect| match effect {
-            Effect::Settled { outcome, .. } => Some(outcome),
-            _ => None,
-        });
-        for outcome in settled.chain([&applied.outcome]) {
-            if let Outcome::Granted(grant) = outcome
-                && matches!(grant.durability, Durability::Durable { .. })
-            {
-                self.since.entry(grant.open.open).or_insert(now);
+    /// Notes the state that a step has left of a file.
+    pub fn note(&mut self, file: FileKey, state: Option<&FileState>, now: Duration) {
+        match state {
+            // Only the end of a storage step leaves such a state, because it cannot be decided in the log instead.
+            Some(state) if state.must_be_in_log() => self.record_at_once(file),
+            Some(state) if outlasts_node(state) => {
+                self.due.entry(file).or_insert(now + RECORDED_AFTER);
             }
+            _ => drop(self.due.remove(&file)),
         }
+    }
+
+    pub fn record_at_once(&mut self, file: FileKey) {
+        self.due.insert(file, Duration::ZERO);
     }
 }
 
-impl LocalMachine {
-    /// Files with durable opens that have to be recorded by now.
-    pub fn long_open(&mut self, now: Duration) -> BTreeSet<FileKey> {
-        let state = &self.state;
-        self.unrecorded.since.retain(|open, _| state.file_of(*open).is_some());
-        let old = self.unrecorded.since.iter().filter(|(_, since)| now >= **since + RECORDED_AFTER);
-        let files = old.filter_map(|(open, _)| state.file_of(*open));
-        files.filter(|file| !self.recording.contains(file) && !self.is_busy(*file)).collect()
-    }
+/// True if the end of the node would not simply close the file, once the log has it.
+fn outlasts_node(file: &FileState) -> bool {
+    file.delete_pending()
+        || file.opens().any(|open| open.durability != Durability::None || open.deletes_on_close())
+}
 
-    /// The files that a session has open durably, as far as this node decides about them.
-    pub(super) fn durable_files_of(&self, session: SessionId) -> BTreeSet<FileKey> {
-        let is_durable = |open: &OpenId| {
-            self.state.open(*open).is_some_and(|open| open.durability != Durability::None)
-        };
-        let opens = self.state.session_opens(session).filter(is_durable);
-        opens.filter_map(|open| self.state.file_of(open)).collect()
+impl LocalMachine {
+    /// Files that have to be recorded by now.
+    pub fn due_for_recording(&mut self, now: Duration) -> BTreeSet<FileKey> {
+        let state = &self.state;
+        self.late_records.due.retain(|file, _| state.file(*file).is_some());
+        let due = self.late_records.due.iter().filter(|(_, due)| now >= **due);
+        let files = due.map(|(file, _)| *file);
+        files.filter(|file| !self.recording.contains(file) && !self.is_busy(*file)).collect()
     }
 }

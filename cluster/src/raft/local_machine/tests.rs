@@ -1,16 +1,19 @@
-//! Durable opens that this node decides alone, and when they are recorded.
+//! What this node decides alone, what it leaves to the log, and when it records files and returns directories.
 
 use holdfast_proto::types::*;
 
 use super::*;
 use crate::command::*;
+use crate::encoding::encode_entry;
+use crate::outcome::Outcome;
+use crate::raft::network::MAX_COMMAND_BYTES;
+use crate::state::Entry;
 use crate::version::NEWEST;
 
 const NODE: NodeId = NodeId(1);
 const DIR: FileKey = FileKey { volume: VolumeId(1), file: 2 };
-/// A directory in [`DIR`].
-const INNER: FileKey = FileKey { volume: VolumeId(1), file: 3 };
 const FILE: FileKey = FileKey { volume: VolumeId(1), file: 10 };
+const OTHER_FILE: FileKey = FileKey { volume: VolumeId(1), file: 11 };
 const CLIENT: ClientGuid = Guid([7; 16]);
 const GUID: CreateGuid = Guid([8; 16]);
 const LEASE: LeaseKey = Guid([9; 16]);
@@ -70,9 +73,7 @@ fn machine(record_durable_first: bool) -> LocalMachine {
     let place = Place { parent, ancestors: Vec::new(), path: "dir".to_owned() };
     apply(&|_, _| Command::Delegate { dir: DIR, place: place.clone() });
     let life = state.node(NODE).unwrap().life(NODE);
-    let mut machine = LocalMachine::new(life, millis(2000), Arc::default(), 0);
-    machine.follow(Arc::new(state), index);
-    machine
+    LocalMachine::new(life, millis(2000), Arc::new(state), index)
 }
 
 /// The CREATE of a file in the delegated directory, with a durable handle and the lease that it needs.
@@ -110,7 +111,7 @@ fn durable(machine: &LocalMachine, replay: bool) -> Command {
 fn open(machine: &mut LocalMachine, now: Duration) -> OpenId {
     let command = durable(machine, false);
     match machine.decide(command, now).0 {
-        Decision::Here(Outcome::Granted(grant)) => {
+        Decision::Here { outcome: Outcome::Granted(grant), .. } => {
             assert!(matches!(grant.durability, Durability::Durable { .. }));
             grant.open.open
         }
@@ -121,7 +122,7 @@ fn open(machine: &mut LocalMachine, now: Duration) -> OpenId {
 fn close(machine: &mut LocalMachine, open: OpenId, now: Duration) {
     let (open, changed) = (OpenRef { open, generation: 1 }, CompletionFilter::NONE);
     let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
-    assert!(matches!(machine.decide(close, now).0, Decision::Here(_)));
+    assert!(matches!(machine.decide(close, now).0, Decision::Here { .. }));
 }
 
 /// The files that have to be recorded before a command is decided.
@@ -136,15 +137,15 @@ fn recorded_for(machine: &mut LocalMachine, command: Command) -> BTreeSet<FileKe
 fn a_durable_open_is_recorded_once_it_has_lived_for_a_while() {
     let mut machine = machine(false);
     let open_id = open(&mut machine, millis(1000));
-    assert!(machine.long_open(millis(1049)).is_empty());
-    assert_eq!(machine.long_open(millis(1050)), BTreeSet::from([FILE]));
+    assert!(machine.due_for_recording(millis(1049)).is_empty());
+    assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from([FILE]));
     assert!(machine.begin_recording(&BTreeSet::from([FILE])));
-    assert!(machine.long_open(millis(1100)).is_empty(), "it is being recorded");
+    assert!(machine.due_for_recording(millis(1100)).is_empty(), "it is being recorded");
 
     let mut machine = self::machine(false);
     assert_eq!(open(&mut machine, millis(1000)), open_id);
     close(&mut machine, open_id, millis(1010));
-    assert!(machine.long_open(millis(2000)).is_empty(), "it was closed before");
+    assert!(machine.due_for_recording(millis(2000)).is_empty(), "it was closed before");
 }
 
 #[test]
@@ -171,15 +172,13 @@ fn a_durable_open_is_recorded_before_its_client_needs_it() {
     for command in [lost, replay, reconnect, release] {
         assert_eq!(recorded_for(&mut machine, command), BTreeSet::from([FILE]));
     }
-    let closed = Command::EndSession { session, how: EndHow::Closed };
-    assert!(recorded_for(&mut machine, closed).is_empty(), "nothing stays for the client");
 }
 
 #[test]
 fn a_share_can_have_durable_opens_recorded_first() {
     let mut machine = machine(true);
     let command = durable(&machine, false);
-    assert!(matches!(machine.decide(command, millis(1000)).0, Decision::InLog { .. }));
+    assert!(is_for_log(&mut machine, command));
 }
 
 #[test]
@@ -202,79 +201,91 @@ fn a_published_state_never_changes_for_its_readers() {
     assert!(published.decides_alone_about(second) && place == Arc::as_ptr(&published));
 }
 
-#[test]
-fn a_request_can_be_cancelled_on_its_way_into_the_log() {
-    let mut machine = machine(false);
-    let Command::OpenFile { terms, file, place, directory } = durable(&machine, false) else {
-        unreachable!("the command opens a file")
-    };
-    let terms = OpenTerms { durability: Durability::None, create_guid: None, lease: None, ..terms };
-    let plain = Command::OpenFile { terms, file, place, directory };
-    let [first, second] =
-        [plain.clone(), plain].map(|open| match machine.decide(open, millis(1000)).0 {
-            Decision::Here(Outcome::Granted(grant)) => grant.open,
-            _ => panic!("not decided here"),
-        });
-    let mut lock = |open| {
-        let ranges = vec![LockRange { offset: 0, length: 1, exclusive: true }];
-        let command = Command::Lock { open, ranges, fail_immediately: false, sequence: None };
-        machine.decide(command, millis(1000)).0
-    };
-    assert!(matches!(lock(first), Decision::Here(Outcome::Locked { .. })));
-    let Decision::Here(Outcome::Waiting(wait)) = lock(second) else {
-        panic!("the second lock does not wait here")
-    };
-    assert_eq!(machine.states_to_record(&BTreeSet::from([FILE])).map(|files| files.len()), Some(1));
-    assert!(matches!(machine.take_moved(wait), Some(Some(Command::Lock { .. }))));
-    let cancelled = machine.decide(Command::CancelWait { wait }, millis(1000)).0;
-    assert!(matches!(cancelled, Decision::Here(Outcome::Done)));
-    let in_log = SubmitId { sequence: wait.sequence + 1_000, ..wait };
-    assert!(machine.waits_as(wait, in_log), "it must be cancelled in the log");
-    let again = machine.decide(Command::CancelWait { wait }, millis(1000)).0;
-    let Decision::InLog { command: Command::CancelWait { wait }, .. } = again else {
-        panic!("the request waits in the log")
-    };
-    assert_eq!(wait, in_log);
-}
-
 /// Applies a command in the log. Returns its outcome.
 fn in_log(machine: &mut LocalMachine, command: Command) -> Outcome {
-    let (mut state, index) = (State::clone(&machine.replicated), machine.applied + 1);
+    let mut state = State::clone(&machine.replicated);
+    let index = machine.applied + 1;
     let submit = SubmitId { node: NODE, incarnation: machine.life.incarnation, sequence: index };
     let outcome = state.apply(index, &Entry { elapsed_nanos: 0, submit, command }).outcome;
     machine.follow(Arc::new(state), index);
     outcome
 }
 
-/// The place of `dir/inner/name`, or of `dir/inner` itself.
-fn in_inner(name: Option<&str>) -> Place {
-    let root = FileKey { file: 1, ..DIR };
-    match name {
-        Some(name) => {
-            Place { parent: INNER, ancestors: vec![root, DIR], path: format!("dir/inner/{name}") }
-        }
-        None => Place { parent: DIR, ancestors: vec![root], path: "dir/inner".to_owned() },
+/// Decides a command that needs nothing from the log.
+fn here(machine: &mut LocalMachine, command: Command) -> Outcome {
+    match machine.decide(command, millis(1000)).0 {
+        Decision::Here { outcome, .. } => outcome,
+        other => panic!("{other:?}"),
     }
 }
 
+fn is_for_log(machine: &mut LocalMachine, command: Command) -> bool {
+    let Decision::InLog(_, footprint) = machine.decide(command, millis(1000)).0 else {
+        return false;
+    };
+    machine.unpin(&footprint);
+    true
+}
+
+fn granted(outcome: Outcome) -> OpenRef {
+    let Outcome::Granted(grant) = outcome else { panic!("{outcome:?}") };
+    grant.open
+}
+
+fn in_dir(name: &str) -> Place {
+    Place { parent: DIR, ancestors: vec![FileKey { file: 1, ..DIR }], path: format!("dir/{name}") }
+}
+
+/// The terms of an open without a lease that shares everything.
 fn plain_terms(machine: &LocalMachine, access: AccessMask) -> OpenTerms {
     let Command::OpenFile { terms, .. } = durable(machine, false) else {
         unreachable!("the command opens a file")
     };
-    OpenTerms { durability: Durability::None, create_guid: None, lease: None, access, ..terms }
+    OpenTerms {
+        durability: Durability::None,
+        create_guid: None,
+        lease: None,
+        access,
+        share_access: ShareAccess(7),
+        ..terms
+    }
 }
 
-/// Opens `dir/inner` in the log, and returns the command that renames it.
-fn rename_of_inner(machine: &mut LocalMachine) -> Command {
-    let terms = plain_terms(machine, AccessMask::DELETE);
-    let open = Command::OpenFile { terms, file: INNER, place: in_inner(None), directory: true };
-    let Outcome::Granted(grant) = in_log(machine, open) else { panic!("not granted") };
-    let to = Place { path: "dir/moved".to_owned(), ..in_inner(None) };
+fn with_lease(terms: OpenTerms, key: u8) -> OpenTerms {
+    let key = Guid([key; 16]);
+    let lease = LeaseRequest { key, state: LeaseState::RH, parent_key: None, epoch: 0, version: 2 };
+    OpenTerms { lease: Some(lease), ..terms }
+}
+
+fn open_file(terms: OpenTerms, file: FileKey) -> Command {
+    Command::OpenFile { terms, file, place: in_dir(&file.file.to_string()), directory: false }
+}
+
+fn open_directory(terms: OpenTerms) -> Command {
+    Command::OpenFile { terms, file: DIR, place: in_dir("").of_parent(), directory: true }
+}
+
+fn create(terms: OpenTerms) -> Command {
+    Command::BeginCreate { terms, place: in_dir("new"), target: None, directory: false }
+}
+
+fn close_of(open: OpenRef) -> Command {
+    Command::CloseOpen { open, abandoned: false, unchanged: false, changed: CompletionFilter::NONE }
+}
+
+fn lock(open: OpenRef, offsets: std::ops::Range<u64>) -> Command {
+    let range = |offset| LockRange { offset: u64::MAX - 1 - offset, length: 1, exclusive: true };
+    let ranges: Vec<_> = offsets.map(range).collect();
+    // Only a single range may wait.
+    Command::Lock { open, fail_immediately: ranges.len() > 1, ranges, sequence: None }
+}
+
+fn rename(open: OpenRef, to: Place, replace: Option<FileKey>) -> Command {
     Command::BeginRename {
-        open: grant.open,
+        open,
         to,
-        replace: None,
-        replace_if_exists: false,
+        replace,
+        replace_if_exists: true,
         aside: None,
         link: false,
         moves_own_opens: false,
@@ -282,47 +293,158 @@ fn rename_of_inner(machine: &mut LocalMachine) -> Command {
 }
 
 #[test]
-fn nothing_is_decided_alone_beneath_a_directory_that_the_log_may_rename() {
+fn a_request_that_waits_or_breaks_a_lease_goes_to_the_log_and_leaves_no_trace() {
     let mut machine = machine(false);
-    rename_of_inner(&mut machine);
-    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
-    let open = Command::OpenFile {
-        terms: terms.clone(),
-        file: FILE,
-        place: place.clone(),
-        directory: false,
-    };
-    let create = Command::BeginCreate { terms, place, target: None, directory: false };
-    for command in [open, create] {
-        assert!(matches!(machine.decide(command, millis(1000)).0, Decision::InLog { .. }));
+    let terms = plain_terms(&machine, AccessMask::READ_DATA | AccessMask::WRITE_DATA);
+    let first = granted(here(&mut machine, open_file(terms.clone(), FILE)));
+    let second = granted(here(&mut machine, open_file(terms.clone(), FILE)));
+    here(&mut machine, lock(first, 0..1));
+    here(&mut machine, open_file(with_lease(terms.clone(), 1), OTHER_FILE));
+    let writer = granted(here(&mut machine, open_file(terms, OTHER_FILE)));
+    let before = Arc::clone(&machine.state);
+    assert_eq!(recorded_for(&mut machine, lock(second, 0..1)), BTreeSet::from([FILE]));
+    let write = Command::BreakForIo { open: writer };
+    assert_eq!(recorded_for(&mut machine, write), BTreeSet::from([OTHER_FILE]));
+    assert_eq!(machine.state, before);
+}
+
+#[test]
+fn the_target_of_a_rename_that_waits_in_the_log_is_not_opened_alone() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::READ_DATA | AccessMask::DELETE);
+    in_log(&mut machine, open_file(with_lease(terms.clone(), 1), FILE));
+    let renamer = granted(in_log(&mut machine, open_file(terms.clone(), FILE)));
+    let outcome = in_log(&mut machine, rename(renamer, in_dir("11"), Some(OTHER_FILE)));
+    let Outcome::Waiting(wait) = outcome else { panic!("{outcome:?}") };
+    assert!(is_for_log(&mut machine, open_file(terms.clone(), OTHER_FILE)));
+    in_log(&mut machine, Command::CancelWait { wait });
+    granted(here(&mut machine, open_file(terms, OTHER_FILE)));
+}
+
+#[test]
+fn every_close_that_changes_a_leased_directory_goes_to_the_log() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::WRITE_DATA);
+    let open = granted(here(&mut machine, open_file(terms, FILE)));
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    in_log(&mut machine, open_directory(with_lease(terms, 1)));
+    let session = session(&machine.replicated);
+    let tree_disconnect = Command::CloseOpens { session, opens: vec![open.open] };
+    let log_off = Command::EndSession { session, how: EndHow::LogOff };
+    for command in [close_of(open), tree_disconnect, log_off] {
+        assert_eq!(recorded_for(&mut machine, command), BTreeSet::from([FILE]));
     }
 }
 
 #[test]
-fn the_rename_of_a_directory_waits_for_a_create_that_was_decided_alone() {
+fn a_create_that_spares_its_own_directory_lease_has_it_broken_if_it_fails() {
     let mut machine = machine(false);
-    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
-    let create = Command::BeginCreate { terms, place, target: None, directory: false };
-    let Decision::Here(Outcome::Intent { intent, .. }) = machine.decide(create, millis(0)).0 else {
-        panic!("not decided here")
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    in_log(&mut machine, open_directory(with_lease(terms.clone(), 1)));
+    let mut terms = with_lease(terms, 2);
+    assert!(is_for_log(&mut machine, create(terms.clone())), "the lease is another client's");
+    terms.lease.as_mut().unwrap().parent_key = Some(Guid([1; 16]));
+    let Outcome::Intent { intent, .. } = here(&mut machine, create(terms)) else {
+        panic!("no intent")
     };
-    let rename = rename_of_inner(&mut machine);
-    assert!(matches!(machine.decide(rename.clone(), millis(0)).0, Decision::Wait(_)));
-    machine.decide(Command::FailCreate { intent }, millis(0));
-    assert!(matches!(machine.decide(rename, millis(0)).0, Decision::InLog { .. }));
+    let failed = machine.decide(Command::FailCreate { intent }, millis(1000)).0;
+    assert!(
+        matches!(failed, Decision::Here { stale_listings, .. } if stale_listings.contains(&DIR))
+    );
 }
 
-/// Opens `dir/file` in the log and closes it. Returns the duty to delete it.
-fn deletion_in_log(machine: &mut LocalMachine) -> DutyId {
-    let Command::OpenFile { file, place, .. } = durable(machine, false) else {
-        unreachable!("the command opens a file")
+#[test]
+fn a_local_step_sees_the_share_mode_of_its_directory() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    in_log(&mut machine, open_directory(OpenTerms { share_access: ShareAccess::READ, ..terms }));
+    let terms = plain_terms(&machine, AccessMask::DELETE);
+    let open = granted(here(&mut machine, open_file(terms, FILE)));
+    let refused = Outcome::Refused(crate::outcome::Refusal::SharingViolation);
+    assert_eq!(here(&mut machine, rename(open, in_dir("new"), None)), refused);
+}
+
+#[test]
+fn a_lease_key_that_is_in_use_here_is_recorded_before_the_log_sees_it_again() {
+    let mut machine = machine(false);
+    let terms = with_lease(plain_terms(&machine, AccessMask::READ_DATA), 1);
+    here(&mut machine, open_file(terms.clone(), FILE));
+    assert_eq!(recorded_for(&mut machine, open_directory(terms)), BTreeSet::from([FILE]));
+}
+
+#[test]
+fn the_largest_file_that_is_decided_alone_fits_into_one_entry() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::READ_DATA | AccessMask::DELETE);
+    let long = |letter: &str| in_dir(&letter.repeat(limits::LOCAL_PLACE - in_dir("").bytes()));
+    // With one lease key, the rename and the locks break nothing.
+    let open = || {
+        let terms = with_lease(terms.clone(), 1);
+        Command::OpenFile { terms, file: FILE, place: long("a"), directory: false }
     };
+    let opens: Vec<_> =
+        (0..limits::LOCAL_OPENS).map(|_| granted(here(&mut machine, open()))).collect();
+    let Outcome::Begun { duty } = here(&mut machine, rename(opens[0], long("b"), None)) else {
+        panic!("not renamed")
+    };
+    here(&mut machine, Command::EndDuty { duty: duty.id, done: true });
+    let locks = limits::LOCAL_LOCKS as u64;
+    for first in (0..locks).step_by(limits::LOCK_RANGES) {
+        here(&mut machine, lock(opens[0], first..first + limits::LOCK_RANGES as u64));
+    }
+    let file = BTreeSet::from([FILE]);
+    assert_eq!(recorded_for(&mut machine, open()), file);
+    assert_eq!(recorded_for(&mut machine, lock(opens[0], locks..locks + 1)), file);
+    let files = machine.states_to_record(&file).unwrap();
+    let command = Command::RecordFiles { files, returned: None };
+    let submit = SubmitId { node: NODE, incarnation: machine.life.incarnation, sequence: 1 };
+    let bytes = encode_entry(&Entry { elapsed_nanos: 0, submit, command }).len();
+    assert!(bytes < MAX_COMMAND_BYTES * 3 / 4, "{bytes}");
+}
+
+#[test]
+fn a_deletion_is_in_the_log_before_a_close_leaves_it_to_another_open() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::DELETE);
+    here(&mut machine, open_file(terms.clone(), FILE));
+    let terms = OpenTerms { create_options: CreateOptions::DELETE_ON_CLOSE, ..terms };
+    let deleting = granted(here(&mut machine, open_file(terms, FILE)));
+    assert_eq!(recorded_for(&mut machine, close_of(deleting)), BTreeSet::from([FILE]));
+    assert_eq!(machine.due_for_recording(millis(1050)), BTreeSet::from([FILE]));
+}
+
+#[test]
+fn a_directory_is_asked_for_at_its_second_use_and_returned_when_it_is_idle() {
+    let mut machine = machine(false);
+    in_log(&mut machine, Command::RecordFiles { files: Vec::new(), returned: Some(DIR) });
+    let open = open_file(plain_terms(&machine, AccessMask::READ_DATA), FILE);
+    assert_eq!(machine.wanted(&open, millis(900)), None);
+    let (dir, place) = machine.wanted(&open, millis(950)).unwrap();
+    assert_eq!(in_log(&mut machine, Command::Delegate { dir, place }), Outcome::Done);
+    here(&mut machine, open);
+    assert_eq!(machine.begin_return_of_idle(millis(2999)), []);
+    assert_eq!(machine.begin_return_of_idle(millis(3000)), [DIR]);
+    assert_eq!(machine.to_return(DIR), Some(BTreeSet::from([FILE])));
+}
+
+#[test]
+fn a_directory_that_was_reached_by_another_path_is_left_to_the_log() {
+    let mut machine = machine(false);
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    let mut place = in_dir("file");
+    place.ancestors.push(FileKey { file: 3, ..DIR });
+    assert!(is_for_log(
+        &mut machine,
+        Command::OpenFile { terms, file: FILE, place, directory: false }
+    ));
+}
+
+/// Opens a file in the log and closes it. Returns the duty to delete it.
+fn deletion_in_log(machine: &mut LocalMachine) -> DutyId {
     let create_options = CreateOptions::DELETE_ON_CLOSE;
     let terms = OpenTerms { create_options, ..plain_terms(machine, AccessMask::DELETE) };
-    let open = Command::OpenFile { terms, file, place, directory: false };
-    let Outcome::Granted(grant) = in_log(machine, open) else { panic!("not granted") };
-    let (open, changed) = (grant.open, CompletionFilter::NONE);
-    match in_log(machine, Command::CloseOpen { open, abandoned: false, unchanged: true, changed }) {
+    let open = granted(in_log(machine, open_file(terms, FILE)));
+    match in_log(machine, close_of(open)) {
         Outcome::Closed { duty: Some(duty) } => duty.id,
         other => panic!("{other:?}"),
     }
@@ -338,15 +460,11 @@ fn a_deletion_may_end_later_only_in_a_directory_that_the_node_keeps() {
 }
 
 #[test]
-fn a_deletion_may_not_end_later_if_a_client_caches_the_listing() {
+fn a_deletion_may_not_end_later_if_a_client_has_the_directory_open() {
     let mut machine = machine(false);
     let duty = deletion_in_log(&mut machine);
-    let lease =
-        LeaseRequest { key: LEASE, state: LeaseState::RH, parent_key: None, epoch: 0, version: 2 };
-    let terms = OpenTerms { lease: Some(lease), ..plain_terms(&machine, AccessMask::READ_DATA) };
-    let place = machine.replicated.delegation(DIR).unwrap().place.clone();
-    let list = Command::OpenFile { terms, file: DIR, place, directory: true };
-    assert!(matches!(machine.decide(list, millis(0)).0, Decision::Here(Outcome::Granted(_))));
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    in_log(&mut machine, open_directory(terms));
     assert!(!machine.may_end_later(duty));
 }
 
@@ -356,32 +474,28 @@ fn a_file_on_its_way_to_the_log_stays_there_when_its_directory_is_delegated() {
     let place = machine.replicated.delegation(DIR).unwrap().place.clone();
     in_log(&mut machine, Command::RecordFiles { files: Vec::new(), returned: Some(DIR) });
     let open = durable(&machine, false);
-    let Decision::InLog { under_way, .. } = machine.decide(open.clone(), millis(0)).0 else {
+    let Decision::InLog(_, footprint) = machine.decide(open.clone(), millis(0)).0 else {
         panic!("not decided in the log")
     };
-    assert_eq!(machine.held_above(&under_way), None);
+    assert_eq!(machine.begin_return_for(&footprint), []);
     assert_eq!(in_log(&mut machine, Command::Delegate { dir: DIR, place }), Outcome::Done);
-    assert!(matches!(machine.decide(open, millis(0)).0, Decision::InLog { .. }));
-    assert_eq!(machine.held_above(&under_way), Some(DIR), "to return if the outcome stays unknown");
+    assert!(is_for_log(&mut machine, open));
+    assert_eq!(machine.begin_return_for(&footprint), [DIR], "if the outcome stays unknown");
 }
 
 #[test]
-fn a_directory_gets_into_the_log_only_between_the_changes_that_are_decided_alone() {
+fn a_directory_is_opened_only_between_the_storage_steps_that_are_decided_alone() {
     let mut machine = machine(false);
-    let (terms, place) = (plain_terms(&machine, AccessMask::READ_DATA), in_inner(Some("file")));
-    let create =
-        Command::BeginCreate { terms: terms.clone(), place, target: None, directory: false };
-    let Decision::Here(Outcome::Intent { intent, .. }) =
-        machine.decide(create.clone(), millis(0)).0
-    else {
-        panic!("not decided here")
+    let terms = plain_terms(&machine, AccessMask::READ_DATA);
+    let Outcome::Intent { intent, .. } = here(&mut machine, create(terms.clone())) else {
+        panic!("no intent")
     };
-    let terms = OpenTerms { durability: Durability::Persistent { timeout_millis: 1 }, ..terms };
-    let list = Command::OpenFile { terms, file: INNER, place: in_inner(None), directory: true };
-    let inner = BTreeSet::from([INNER]);
-    assert!(matches!(machine.decide(list, millis(0)).0, Decision::InLog { .. }));
-    assert!(machine.is_changing(INNER) && machine.states_to_record(&inner).is_none());
-    machine.decide(Command::FailCreate { intent }, millis(0));
-    assert!(!machine.is_changing(INNER) && machine.states_to_record(&inner).is_some());
-    assert!(matches!(machine.decide(create, millis(0)).0, Decision::InLog { .. }));
+    let Decision::InLog(_, footprint) = machine.decide(open_directory(terms.clone()), millis(0)).0
+    else {
+        panic!("not decided in the log")
+    };
+    assert!(machine.holds_back(&footprint) && machine.to_return(DIR).is_none());
+    here(&mut machine, Command::FailCreate { intent });
+    assert!(!machine.holds_back(&footprint));
+    assert!(is_for_log(&mut machine, create(terms)));
 }

@@ -22,7 +22,7 @@ use super::{Held, identity, process};
 use crate::admin::monitoring::{self, LogTimes};
 use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
 use crate::auth::{NameService, SystemKerberos, Winbind};
-use crate::config::{DELEGATION_WARNING, FenceCommand, NodeConfig};
+use crate::config::{FenceCommand, NodeConfig};
 use crate::doctor::network::PathLimits;
 use crate::host::addresses::AddressPort;
 use crate::host::addresses::linux::{HostInterface, HostInterfaces};
@@ -170,7 +170,9 @@ fn cluster_config(
     snapshots: raft::Snapshots,
 ) -> raft::NodeConfig {
     if config.delegation {
-        tracing::warn!("{DELEGATION_WARNING}");
+        tracing::info!(
+            "cluster.delegation is on: this node decides alone where no other one works"
+        );
     }
     raft::NodeConfig {
         node: config.id,

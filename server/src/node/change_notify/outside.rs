@@ -142,7 +142,7 @@ impl Outside {
                     }
                     state.record(to, LogAction::Added, now);
                 }
-                Change::Unknown { .. } | Change::Doomed { .. } => {}
+                Change::Unknown { .. } | Change::Doomed { .. } | Change::Returned { .. } => {}
             }
         }
     }

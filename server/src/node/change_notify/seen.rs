@@ -67,7 +67,7 @@ fn of_file(change: &Change) -> Vec<Event<'_>> {
         }
         Change::Modified { place, filter } => vec![event(FileAction::MODIFIED, place, *filter)],
         // Not about a single name.
-        Change::Doomed { .. } | Change::Unknown { .. } => Vec::new(),
+        Change::Doomed { .. } | Change::Returned { .. } | Change::Unknown { .. } => Vec::new(),
     }
 }
 
@@ -95,7 +95,7 @@ fn of_stream(change: &Change) -> Vec<Event<'_>> {
             }
             events
         }
-        Change::Doomed { .. } | Change::Unknown { .. } => Vec::new(),
+        Change::Doomed { .. } | Change::Returned { .. } | Change::Unknown { .. } => Vec::new(),
     }
 }
 

@@ -19,6 +19,14 @@ impl Step<'_> {
         {
             self.mark_deleted(&open, true);
         }
+        if self.tolerances.failures
+            && !self.sessions[&open.client].continuously_available
+            && (open.delete_on_close || self.tree.links[&open.link].delete_pending)
+            && self.deviates(Deviation::DeletionLostWithNode)
+        {
+            self.open_mut(handle).delete_on_close = false;
+            self.mark_deleted(&open, false);
+        }
         self.close(handle);
     }
 

@@ -16,7 +16,7 @@ use holdfast_proto::msg::create::{
 };
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{CreateRequest, Response, WriteRequest};
-use holdfast_proto::types::{AccessMask, SessionId, ShareAccess};
+use holdfast_proto::types::{AccessMask, LeaseKey, SessionId, ShareAccess};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::client::Client;
@@ -37,6 +37,8 @@ const LATER_MICROS: u64 = 4_000;
 /// How often a directory is renamed, and how much later its file is opened each time.
 const RENAME_ATTEMPTS: u32 = 6;
 const RENAME_STEP: Duration = Duration::from_millis(2);
+/// Time after which a rename usually waits in the log.
+const RENAME_WAITS_AFTER: Duration = Duration::from_millis(20);
 
 /// What was wrong, if anything.
 type Probed = Result<Option<String>, Interrupted>;
@@ -76,17 +78,22 @@ impl Client {
         let dir = format!("probe-{}-{}", self.id.0, self.names);
         let name = format!("{dir}\\file");
         first.make(directory_request(&dir)).await?;
-        first.make(file_request(&name)).await?;
+        // A node asks for a directory at its second use.
+        for _ in 0..2 {
+            first.make(file_request(&name)).await?;
+        }
         self.leave_unused().await;
         let probe = Probe { first, second, dir, name };
         let later = Duration::from_micros(self.later.below(LATER_MICROS));
-        match self.later.below(8) {
+        match self.later.below(10) {
             0 => probe.deletion().await,
             1 => probe.second_name().await,
             2 => probe.creation(later).await,
             3 => probe.rename(later).await,
             4 => probe.directory_rename(later).await,
             5 => probe.rename_after_deletion().await,
+            6 => probe.replacement(guid(&mut self.later), later).await,
+            7 => probe.cached_listing(guid(&mut self.later)).await,
             _ => self.probe_durable_open(probe, caller, nodes).await,
         }
     }
@@ -227,6 +234,41 @@ impl Probe {
             [old?.0, new?.0, second.ask(existing(&to)).await?.0].contains(&NtStatus::SUCCESS);
         first.close(held).await?;
         Ok(is_opened.then(|| format!("{name} is opened during a rename although it is not shared")))
+    }
+
+    /// Renames the file over another one, which is opened unshared while the rename waits for a cached handle. The rename
+    /// must fail then.
+    async fn replacement(self, lease_key: LeaseKey, later: Duration) -> Probed {
+        let Probe { first, dir, name, .. } = self;
+        let target = format!("{dir}\\target");
+        first.make(file_request(&target)).await?;
+        let movable = CreateRequest { desired_access: AccessMask::DELETE, ..existing(&name) };
+        let held = first.open(movable).await?;
+        let cached = first.open(with_lease(existing(&name), lease_key)).await?;
+        let opened = async {
+            sleep(RENAME_WAITS_AFTER + later).await;
+            let opened = first.open(unshared(existing(&target))).await;
+            first.close(cached).await?;
+            opened
+        };
+        let (renamed, opened) = tokio::join!(first.replace(held, &target), opened);
+        first.close(opened?).await?;
+        first.close(held).await?;
+        Ok(renamed?.is_success().then(|| format!("{target} is replaced although it is not shared")))
+    }
+
+    /// Creates a file in a directory that is leased. A further open under the lease must show that it was broken.
+    async fn cached_listing(self, lease_key: LeaseKey) -> Probed {
+        let Probe { first, dir, .. } = self;
+        let leased = || first.create(with_lease(directory_request(&dir), lease_key));
+        let before = leased().await?;
+        first.make(file_request(&format!("{dir}\\new"))).await?;
+        let after = leased().await?;
+        first.close(before.file_id).await?;
+        first.close(after.file_id).await?;
+        let is_cached = before.contexts.lease.is_some_and(|lease| !lease.lease_state.is_empty());
+        let is_unbroken = is_cached && before.contexts.lease == after.contexts.lease;
+        Ok(is_unbroken.then(|| format!("the lease of {dir} survives the creation of a file")))
     }
 
     /// Renames the directory back and forth while the same node opens the file, each time later. A directory with an open

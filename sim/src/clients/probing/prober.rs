@@ -97,6 +97,13 @@ impl Prober {
         Ok(self.ask(set_info(file, class, name.to_bytes())).await?.0)
     }
 
+    /// Renames a file over another one. Returns the status.
+    pub async fn replace(&self, file: FileId, name: &str) -> Result<NtStatus, NoAnswer> {
+        let name = name.to_owned();
+        let rename = FileRenameInformation { name, replace_if_exists: true, root_directory: 0 };
+        Ok(self.ask(set_info(file, FileInformationClass::RENAME, rename.to_bytes())).await?.0)
+    }
+
     /// Opens a file, reads its attributes and closes it in one compound. Returns the status of the CREATE.
     pub async fn read_attributes(&self, name: &str) -> Result<NtStatus, Interrupted> {
         let open = CreateRequest { desired_access: AccessMask::READ_ATTRIBUTES, ..existing(name) };

@@ -6,16 +6,20 @@ use crate::planted::{self, PlantedBug};
 use crate::state::{Delegation, limits};
 
 impl Transition<'_> {
-    /// Refused while another node uses anything beneath the directory, or watches the tree that it belongs to.
+    /// Refused while another node uses anything in the directory, or watches the tree that it belongs to.
     pub(in crate::apply) fn delegate(&mut self, dir: FileKey, place: &Place) -> Verdict {
         Self::check_place(place)?;
         let holder = self.submitter();
         if !self.state.can_delegate(holder, dir, place) {
             return Err(Refusal::InUse);
         }
+        let ids = match self.state.delegates_by_directory() {
+            true => limits::DELEGATED_IDS,
+            false => limits::TREE_DELEGATED_IDS,
+        };
         let counters = &mut self.state.counters;
         let given_out = counters.open.max(counters.intent).max(counters.duty);
-        let last = given_out + limits::DELEGATED_IDS;
+        let last = given_out + ids;
         if last >= limits::OPEN_ID_END {
             return Err(Refusal::InsufficientResources);
         }
@@ -26,7 +30,7 @@ impl Transition<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Ends the delegations of a life that is cut off from their volumes. What it had decided beneath them ends with
+    /// Ends the delegations of a life that is cut off from their volumes. What it had decided in them ends with
     /// it: nobody was promised that it survives.
     pub(in crate::apply) fn end_delegations(&mut self, life: NodeLife) {
         if planted::is(PlantedBug::DelegationOutlivesFence) {

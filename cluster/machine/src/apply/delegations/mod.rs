@@ -1,4 +1,4 @@
-//! Commands about delegations: directories beneath which one node decides alone ([`crate::state::Delegation`]).
+//! Commands about delegations: directories in which one node decides alone ([`crate::state::Delegation`]).
 
 pub mod delegate;
 pub mod record_files;

@@ -19,8 +19,12 @@ impl Transition<'_> {
         if files.len() > limits::RECORDED_FILES {
             return Err(Refusal::InvalidParameter);
         }
-        for RecordedFile { file, state } in files {
-            if self.can_record(*file, state) {
+        if self.state.delegates_by_directory() && files.iter().any(|it| self.collides(it)) {
+            sometimes!("recorded_file_is_in_the_log_already");
+            return Err(Refusal::InUse);
+        }
+        for recorded @ RecordedFile { file, state } in files {
+            if !self.collides(recorded) && self.can_record(state) {
                 let state = FileState { waiters: OrdSet::new(), ..state.as_ref().clone() };
                 self.state.indexes.link_file(*file, &state);
                 self.state.files.insert(*file, Arc::new(state));
@@ -39,28 +43,31 @@ impl Transition<'_> {
             && self.state.delegation(dir).is_some_and(|delegation| delegation.holder == life)
         {
             self.state.delegations.remove(&dir);
+            self.report(Change::Returned { dir });
         }
         Ok(Outcome::Done)
     }
 
-    /// False if the log has a state of the file already, or one of its ids or leases. That takes a file with two names,
-    /// of which one was made outside the cluster. Its clients find their opens closed.
-    fn can_record(&self, file: FileKey, state: &FileState) -> bool {
+    /// True if the log has a state of the file already, or one of its leases. Another node may have opened the file by a
+    /// name that it has just lost, and is about to close it again. Or the file has got a further name on the host.
+    fn collides(&self, RecordedFile { file, state }: &RecordedFile) -> bool {
+        self.state.file(*file).is_some()
+            || state.leases().any(|(lease, _)| self.state.lease(lease).is_some())
+    }
+
+    /// False for a state that no holder records: it would break the invariants of the log.
+    fn can_record(&self, state: &FileState) -> bool {
         let is_new = |open: &OpenId| {
             self.state.file_of(*open).is_none() && open.0 <= self.state.counters.open
         };
         let is_others = |open: &Open| {
-            let dir = self.state.delegated_at(&open.place, None);
-            let delegation = dir.and_then(|dir| self.state.delegation(dir));
-            delegation.is_some_and(|delegation| delegation.holder != self.submitter())
+            self.state.holder_at(&open.place).is_some_and(|holder| holder != self.submitter())
         };
-        self.state.file(file).is_none()
-            && !state.opens().any(is_others)
+        !state.opens().any(is_others)
             && !state.is_idle()
             && state.duty().is_none()
             && state.overwriting.is_none()
             && state.opens().all(|open| is_new(&open.id))
-            && state.leases().all(|(lease, _)| self.state.lease(lease).is_none())
     }
 
     fn is_served(&self, open: &Open) -> bool {

@@ -7,7 +7,7 @@
 use crate::apply::*;
 use crate::command::OpenTerms;
 use crate::planted::{self, PlantedBug};
-use crate::state::LeaseId;
+use crate::state::{Contention, LeaseId};
 
 /// The lease of the directory that a CREATE's client names as its own.
 pub(in crate::apply) fn directory_lease(terms: &OpenTerms) -> Option<LeaseId> {
@@ -28,9 +28,32 @@ impl Transition<'_> {
         if planted::is(PlantedBug::ListingChangesBreakNothing) {
             return;
         }
+        if self.trace.is_some() {
+            self.foresee_listing_change(dir, known_to);
+        } else if let Some(met) = self.listing_contention(dir, known_to) {
+            self.meet(dir, met);
+        }
+    }
+
+    /// Traces that a change in `dir` breaks a lease, if a node decides alone. Only the log can break it.
+    pub(in crate::apply) fn foresee_listing_change(
+        &mut self,
+        dir: FileKey,
+        known_to: Option<LeaseId>,
+    ) {
+        let breaks = self.trace.is_some()
+            && self
+                .listing_contention(dir, known_to)
+                .is_some_and(|met| met != Contention::default())
+            && !planted::is(PlantedBug::ListingChangedAlone);
+        if let (true, Some(trace)) = (breaks, &mut self.trace) {
+            trace.stale_listings.insert(dir);
+        }
+    }
+
+    fn listing_contention(&self, dir: FileKey, known_to: Option<LeaseId>) -> Option<Contention> {
         let reachable = |lease| self.state.is_reachable(lease);
-        let Some(state) = self.state.file(dir).filter(|state| state.is_directory()) else { return };
-        let met = state.contend_io(known_to, &reachable);
-        self.meet(dir, met);
+        let state = self.state.file(dir).filter(|state| state.is_directory())?;
+        Some(state.contend_io(known_to, &reachable))
     }
 }

@@ -42,9 +42,7 @@ impl Transition<'_> {
         }
         let directory = file.is_directory();
         self.undoom(key, &name);
-        let holder =
-            self.state.delegated_at(&place, None).and_then(|dir| self.state.delegation(dir));
-        let owner = holder.map_or_else(|| self.carrier(), |delegation| delegation.holder);
+        let owner = self.state.holder_at(&place).unwrap_or_else(|| self.carrier());
         let kind = DutyKind::Delete { file: key, place, directory };
         Some(self.begin_duty(owner, key, |id| Duty { id, share, kind }))
     }
@@ -88,6 +86,10 @@ impl Transition<'_> {
         self.state.counters.duty += 1;
         let id = DutyId(self.state.counters.duty);
         let duty = make(id);
+        let known_to = self.state.file(file).and_then(|state| state.known_to);
+        for dir in duty.dirs() {
+            self.foresee_listing_change(dir, known_to);
+        }
         let record = DutyRecord { owner, duty: duty.clone() };
         self.state.indexes.link_duty(&record);
         for file in [Some(file), record.set_aside()].into_iter().flatten() {

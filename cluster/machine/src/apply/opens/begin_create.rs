@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::apply::leases::directory_leases::directory_lease;
 use crate::apply::*;
 use holdfast_proto::types::CreateDisposition;
 
@@ -49,6 +50,7 @@ impl Transition<'_> {
                 .map(|lease| LeaseId { client_guid: terms.client_guid, key: lease.key.into() });
             broken = self.state.untold(file, own);
         }
+        self.foresee_listing_change(place.listed_in(), directory_lease(terms));
         self.state.counters.intent += 1;
         let id = IntentId(self.state.counters.intent);
         let intent = Intent {
