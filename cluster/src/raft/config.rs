@@ -21,7 +21,7 @@ pub struct NodeConfig {
     pub security: PeerSecurity,
     pub timing: Timing,
     pub snapshots: Snapshots,
-    /// If set, the node decides alone beneath directories that no other node uses. When another node has needed such a
+    /// If set, the node decides alone in directories that no other node uses. When another node has needed such a
     /// directory, this one does not ask for it again for that time, and for twice as long after each further time.
     pub delegation: Option<Duration>,
 }

@@ -76,7 +76,7 @@ pub struct Extras {
     /// Clients of names rename files that are open by an older name, or that are about to be deleted.
     #[serde(default)]
     pub renames_in_use: bool,
-    /// If set, nodes decide alone beneath directories that no other node uses, and do not ask for a directory again for
+    /// If set, nodes decide alone in directories that no other node uses, and do not ask for a directory again for
     /// that time after another node needed it. Clients open many files without asking for a handle that survives.
     #[serde(default, with = "words::time_or_none")]
     pub delegation: Option<Duration>,
