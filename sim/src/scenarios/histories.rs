@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_model::campaign::Campaign;
-use holdfast_model::deviation::Tolerances;
+use holdfast_model::deviation::{Deviation, Tolerances};
 use holdfast_model::history::{Features, Mode, generate};
 use holdfast_model::player::{Doubt, Limits, Share, Target, Verdict, Workspace, WorkspaceError};
 use holdfast_proto::types::VolumeId;
@@ -43,7 +43,11 @@ async fn play_all(
 ) -> Result<(), WorkspaceError> {
     let plan = &around.plan;
     let recorder = &around.recorder;
-    let tolerances = Tolerances { failures: !plan.faults.is_empty(), ..Tolerances::of_holdfast() };
+    let mut tolerances =
+        Tolerances { failures: !plan.faults.is_empty(), ..Tolerances::of_holdfast() };
+    if plan.extras.delegation.is_none() {
+        tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
+    }
     let campaign = Campaign::new(target(plan), tolerances, format!("host{}", host.0));
     let topology = campaign.topology(Features::ALL);
     // Nodes begin to listen one after the other. Without faults, a refused connection ends the run.
