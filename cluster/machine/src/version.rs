@@ -25,7 +25,8 @@ pub const FIRST: u32 = 1;
 /// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
-pub const NEWEST: u32 = 9;
+/// - 10: the health of each node's storage.
+pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
 pub(crate) const BY_NAME: u32 = 4;
