@@ -1,68 +1,7 @@
-//! Finds the file system that contains a path, and judges it by its type and options.
-
-use std::path::{Path, PathBuf};
+//! Judges a file system by its type and options.
 
 use super::finding::Finding;
-
-/// A mount, as described in `/proc/self/mountinfo` (proc_pid_mountinfo(5)).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mount {
-    /// The mount point.
-    pub point: PathBuf,
-    /// Type of the file system, such as «ext4», «nfs4» or «fuse.sshfs».
-    pub kind: String,
-    /// What is mounted: a device, a server's path.
-    pub source: String,
-    /// Options of the mount and of the file system.
-    pub options: Vec<String>,
-    /// Major and minor number of the device.
-    pub device: (u32, u32),
-}
-
-/// The mount that contains `path`, which has to be absolute and without links.
-pub fn mount_of(mountinfo: &str, path: &Path) -> Option<Mount> {
-    let mounts = mountinfo.lines().filter_map(parse);
-    // Of two mounts at one point, the later one hides the earlier.
-    mounts
-        .filter(|mount| path.starts_with(&mount.point))
-        .max_by_key(|mount| mount.point.as_os_str().len())
-}
-
-fn parse(line: &str) -> Option<Mount> {
-    let (mount, filesystem) = line.split_once(" - ")?;
-    let fields: Vec<&str> = mount.split(' ').collect();
-    let (major, minor) = fields.get(2)?.split_once(':')?;
-    let mut rest = filesystem.split(' ');
-    let (kind, source) = (rest.next()?, rest.next()?);
-    let options = fields.get(5)?.split(',').chain(rest.next().unwrap_or_default().split(','));
-    Some(Mount {
-        point: PathBuf::from(unescaped(fields.get(4)?)),
-        kind: kind.to_owned(),
-        source: unescaped(source),
-        options: options.filter(|option| !option.is_empty()).map(str::to_owned).collect(),
-        device: (major.parse().ok()?, minor.parse().ok()?),
-    })
-}
-
-/// Decodes characters such as spaces, which are written as three octal digits.
-fn unescaped(text: &str) -> String {
-    let mut plain = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes();
-    while let Some(byte) = bytes.next() {
-        let mut ahead = bytes.clone();
-        let digits = [ahead.next(), ahead.next(), ahead.next()];
-        match digits {
-            [Some(a @ b'0'..=b'3'), Some(b @ b'0'..=b'7'), Some(c @ b'0'..=b'7')]
-                if byte == b'\\' =>
-            {
-                plain.push((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'));
-                bytes = ahead;
-            }
-            _ => plain.push(byte),
-        }
-    }
-    String::from_utf8_lossy(&plain).into_owned()
-}
+pub use crate::vfs::mount_table::{Mount, mount_of};
 
 /// Groups of file systems that are judged alike.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -278,6 +217,8 @@ pub fn judge_watches(what: &str, mount: &Mount) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::super::finding::Level;
     use super::*;
 

@@ -31,6 +31,7 @@ pub mod foreign_names;
 pub mod local;
 pub mod mac_metadata;
 pub mod memory;
+pub mod mount_table;
 pub mod name_rules;
 pub mod short_names;
 pub mod unix_rights;
@@ -67,6 +68,7 @@ pub use file::VfsFile;
 pub use host_change::{HostChange, HostChanged, WatchScope};
 pub use issuer::Issuer;
 pub use lock_wait::{LockHolder, LockHolders, StorageLock};
+pub use mount_table::MountReport;
 pub use name_filter::NameFilter;
 pub use name_rules::{NameRefusal, check_name, check_stream_name, is_stream};
 pub use path::{DirRef, FileRef, MAX_DEPTH, VolumePath};
@@ -417,6 +419,11 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// The folder in which nodes test what the storage can do. It is created if it is missing.
     /// Clients neither see nor reach it.
     async fn trial_folder(&self, by: Issuer) -> VfsResult<DirRef>;
+
+    /// Compares this host's mount with what several hosts need to see the volume alike.
+    async fn inspect_mount(&self, _by: Issuer) -> VfsResult<MountReport> {
+        Ok(MountReport::default())
+    }
 
     /// Takes the lock that keeps other nodes away while a node changes a file or directory in
     /// several steps. Only tests of the storage call this. Fails with [`VfsError::Locked`] if

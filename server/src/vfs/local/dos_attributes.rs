@@ -10,7 +10,7 @@
 //! Versions 1 to 5 are read, version 5 is written. An invalid value counts as absent.
 //!
 //! ChangeTime follows the fields of version 5, where Samba ignores it. It is stored here because
-//! file systems do not let anybody set their own.
+//! file systems do not let anybody set their own. The size of [`super::allocation_size`] comes last, if there is one.
 
 use holdfast_proto::types::{FileAttributes, FileTime};
 
@@ -29,6 +29,8 @@ pub(super) struct DosAttributes {
     pub creation: Option<FileTime>,
     /// ChangeTime.
     pub change: Option<Changed>,
+    /// AllocationSize that a client has set, if the file system does not count it; otherwise 0.
+    pub allocation: u64,
 }
 
 /// ChangeTime, with the means to detect later writes. Those do not update it.
@@ -64,6 +66,9 @@ impl DosAttributes {
         for time in self.change.iter().flat_map(|change| [change.at, change.written]) {
             bytes.extend_from_slice(&time.0.to_le_bytes());
         }
+        if self.change.is_some() && self.allocation > 0 {
+            bytes.extend_from_slice(&self.allocation.to_le_bytes());
+        }
         bytes
     }
 
@@ -82,7 +87,7 @@ impl DosAttributes {
             Some(1) => Some(DosAttributes {
                 attributes: attributes(fields.word(0)?),
                 creation: fields.time(24),
-                change: None,
+                ..DosAttributes::default()
             }),
             Some(2) => fields.flagged(4, 28),
             Some(3) => fields.flagged(4, 28),
@@ -90,7 +95,8 @@ impl DosAttributes {
             Some(5) => {
                 let change = fields.time(16).zip(fields.time(24));
                 let change = change.map(|(at, written)| Changed { at, written });
-                Some(DosAttributes { change, ..fields.flagged(4, 8)? })
+                let allocation = fields.double_word(32).unwrap_or(0);
+                Some(DosAttributes { change, allocation, ..fields.flagged(4, 8)? })
             }
             Some(_) => None,
         }
@@ -109,9 +115,13 @@ impl Fields<'_> {
         Some(u32::from_le_bytes(self.bytes.get(at..at + 4)?.try_into().ok()?))
     }
 
-    fn time(&self, offset: usize) -> Option<FileTime> {
+    fn double_word(&self, offset: usize) -> Option<u64> {
         let at = self.at + offset;
-        let ticks = u64::from_le_bytes(self.bytes.get(at..at + 8)?.try_into().ok()?);
+        Some(u64::from_le_bytes(self.bytes.get(at..at + 8)?.try_into().ok()?))
+    }
+
+    fn time(&self, offset: usize) -> Option<FileTime> {
+        let ticks = self.double_word(offset)?;
         (ticks != 0).then_some(FileTime(ticks))
     }
 
@@ -123,7 +133,7 @@ impl Fields<'_> {
         Some(DosAttributes {
             attributes: (valid & VALID_ATTRIBUTES != 0).then_some(attributes),
             creation: creation.filter(|_| valid & VALID_CREATION != 0),
-            change: None,
+            ..DosAttributes::default()
         })
     }
 }

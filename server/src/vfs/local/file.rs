@@ -97,7 +97,11 @@ impl LocalFile {
         self.must_be_writable()?;
         end_of(len, 0)?;
         let owner = owner.clone();
-        self.change(move |opened| sparse::resize(opened.fd(), owner.fd(), len)).await.map(|_| ())
+        let resize = move |opened: &OpenFd| {
+            opened.volume.release_allocation_if_truncated(&opened.target(), len)?;
+            sparse::resize(opened.fd(), owner.fd(), len)
+        };
+        self.change(resize).await.map(|_| ())
     }
 
     /// Runs `work` on the blocking pool; the descriptor stays open until it has ended.
@@ -278,7 +282,11 @@ impl VfsFile for LocalFile {
     async fn allocate(&self, size: u64) -> VfsResult<()> {
         self.must_be_writable()?;
         end_of(size, 0)?;
-        self.change(move |opened| opened.allocate(size)).await.map(|_| ())
+        let allocate = move |opened: &OpenFd| {
+            opened.allocate(size)?;
+            opened.volume.store_allocation(&opened.target(), size)
+        };
+        self.change(allocate).await.map(|_| ())
     }
 
     async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
@@ -317,9 +325,12 @@ impl VfsFile for LocalFile {
     }
 
     async fn set_times(&self, times: SetTimes) -> VfsResult<()> {
-        self.run(move |opened| match opened.kind {
-            kind if kind.is_only_named() => metadata::set_link_times(opened.fd(), times),
-            _ => opened.volume.set_times(opened.fd(), times),
+        self.run(move |opened| {
+            let times = opened.volume.storable_times(opened.fd(), times)?;
+            match opened.kind {
+                kind if kind.is_only_named() => metadata::set_link_times(opened.fd(), times),
+                _ => opened.volume.set_times(opened.fd(), times),
+            }
         })
         .await
     }

@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::Read;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -18,23 +17,26 @@ use rustix::fs::{AtFlags, FileType, OFlags, Statx, StatxFlags, makedev};
 use rustix::io::Errno;
 
 use super::errno::on;
+use super::profile::Profile;
 use super::target::Target;
-use super::volume::{Volume, retry};
-use crate::vfs::{VfsResult, VolumePath, VolumeStatistics};
+use super::volume::Volume;
+use crate::vfs::mount_table::mount_of;
+use crate::vfs::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 const UUIDS: &str = "/dev/disk/by-uuid";
-/// Type of NFS in `statfs`.
-const NFS: u64 = 0x6969;
 
 /// The file systems that this process has mounted, as far as their ids were needed.
-static MOUNTED: Mutex<Mounted> = Mutex::new(Mounted { table: None, ids: BTreeMap::new() });
+static MOUNTED: Mutex<Mounted> =
+    Mutex::new(Mounted { table: None, ids: BTreeMap::new(), types: BTreeMap::new() });
 
 struct Mounted {
     /// Held open, because polling it shows whether something was mounted or unmounted.
     table: Option<File>,
     /// Ids of file systems by device number.
     ids: BTreeMap<u64, u64>,
+    /// Types of FUSE file systems by device number.
+    types: BTreeMap<u64, Option<String>>,
 }
 
 /// The permanent id that the file system of `target` reports, if it has one. `statx` is the
@@ -82,18 +84,23 @@ impl Mounted {
         let now = Timespec { tv_sec: 0, tv_nsec: 0 };
         if poll(&mut asked, Some(&now))? > 0 && asked[0].revents().contains(PollFlags::PRI) {
             self.ids.clear();
+            self.types.clear();
         }
         self.table = Some(table);
         Ok(())
     }
 }
 
+fn read_table() -> Result<String, Errno> {
+    let table = std::fs::read(MOUNTS);
+    let table = table.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+    // The name of any mount point may be in another encoding.
+    Ok(String::from_utf8_lossy(&table).into_owned())
+}
+
 /// The source from which a device is mounted.
 fn source_of(device: u64) -> Result<Option<String>, Errno> {
-    let mut table = String::new();
-    File::open(MOUNTS)
-        .and_then(|mut mounts| mounts.read_to_string(&mut table))
-        .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+    let table = read_table()?;
     let Some(source) = table.lines().find_map(|line| source_in(line, device)) else {
         return Ok(None);
     };
@@ -127,32 +134,69 @@ fn hash(text: &str) -> u64 {
     })
 }
 
-pub(super) fn is_nfs(object: BorrowedFd<'_>) -> bool {
-    rustix::fs::fstatfs(object).is_ok_and(|stat| stat.f_type as u64 == NFS)
-}
-
-/// Lets each read and write of an open file on NFS reach the server. While a host has a file open for writing, Linux keeps
-/// the file's cached data and extended attributes, although other hosts change them, whatever the mount options. It does
-/// not after a direct access.
-pub(super) fn access_directly(opened: BorrowedFd<'_>) -> Result<(), Errno> {
-    // NFS takes direct accesses of any offset and length.
-    let flags = rustix::fs::fcntl_getfl(opened)?;
-    rustix::fs::fcntl_setfl(opened, flags | OFlags::DIRECT)?;
-    if flags.contains(OFlags::RDWR) {
-        retry(|| rustix::io::pread(opened, &mut [0u8], 0))?;
-    }
-    Ok(())
+/// The profile of the file system that contains an object, whose stat data is `statx`.
+pub(super) fn profile_of(object: BorrowedFd<'_>, statx: &Statx) -> Result<Profile, Errno> {
+    Profile::detect(object, || {
+        let device = device(statx);
+        let mut mounted = MOUNTED.lock();
+        mounted.forget_if_changed()?;
+        if let Some(known) = mounted.types.get(&device) {
+            return Ok(known.clone());
+        }
+        let table = read_table()?;
+        let source = table.lines().find_map(|line| source_in(line, device));
+        let mount_type = source.and_then(|source| source.split(' ').next()).map(str::to_owned);
+        mounted.types.insert(device, mount_type.clone());
+        Ok(mount_type)
+    })
 }
 
 impl Volume {
-    /// Calls [`access_directly`] for an open file that is on NFS. Another file system than the volume's may be mounted there.
+    /// The profile that applies to an object. Another file system than the volume's may be mounted there.
+    pub(super) fn profile_of(
+        &self,
+        object: BorrowedFd<'_>,
+        statx: &Statx,
+    ) -> Result<Profile, Errno> {
+        if self.subvolume.has(statx) { Ok(self.profile) } else { profile_of(object, statx) }
+    }
+
+    /// Calls [`Profile::avoid_stale_data`] for a regular file that was just opened.
     pub(super) fn avoid_stale_data(
         &self,
         opened: BorrowedFd<'_>,
         statx: &Statx,
     ) -> Result<(), Errno> {
-        let on_nfs = if self.subvolume.has(statx) { self.on_nfs } else { is_nfs(opened) };
-        if on_nfs { access_directly(opened) } else { Ok(()) }
+        self.profile_of(opened, statx)?.avoid_stale_data(opened)
+    }
+
+    /// The nearest times that the file system of an object can store.
+    pub(super) fn storable_times(
+        &self,
+        object: BorrowedFd<'_>,
+        times: SetTimes,
+    ) -> VfsResult<SetTimes> {
+        let clamp = |profile: Profile| SetTimes {
+            access: times.access.map(|time| profile.clamp_time(time)),
+            write: times.write.map(|time| profile.clamp_time(time)),
+            ..times
+        };
+        // CephFS has the narrowest range. Ordinary times need no call to the storage.
+        if clamp(Profile::CephFuse) == times {
+            return Ok(times);
+        }
+        let statx = Target::Handle(object).statx().map_err(on("statx"))?;
+        Ok(clamp(self.profile_of(object, &statx).map_err(on("statfs"))?))
+    }
+
+    /// Compares the mount of the volume's root with what its profile needs.
+    pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
+        const FAILED: &str = "read the mount table";
+        let root = rustix::fs::readlink(Target::Open(self.root()).own_path(), Vec::new());
+        let root = root.map_err(on(FAILED))?;
+        let table = read_table().map_err(on(FAILED))?;
+        let mount = mount_of(&table, Path::new(&*root.to_string_lossy()));
+        Ok(self.profile.inspect(mount.as_ref()))
     }
 
     /// True if the stat data of an open file is in memory. On a file system that is mounted below
@@ -180,38 +224,7 @@ impl Volume {
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::AsFd;
-    use std::sync::Arc;
-
-    use holdfast_proto::types::VolumeId;
-    use tempfile::TempDir;
-
-    use super::super::file;
-    use super::super::volume::View;
     use super::*;
-    use crate::vfs::{FileRef, OpenAccess};
-
-    #[test]
-    fn files_on_nfs_are_accessed_without_the_cache() {
-        let scratch = TempDir::new().unwrap();
-        std::fs::write(scratch.path().join("file"), "content").unwrap();
-        for on_nfs in [false, true] {
-            let view = View::Now { snapshots: None };
-            let mut volume = Volume::open(scratch.path(), VolumeId(1), view).unwrap();
-            volume.on_nfs = on_nfs;
-            let volume = Arc::new(volume);
-            let path = VolumePath::parse("file").unwrap();
-            let (.., key) = volume.handle_at(&path).unwrap().unwrap();
-            match file::open(&volume, &FileRef { path, key }, OpenAccess::READ_WRITE) {
-                Ok(opened) => {
-                    let flags = rustix::fs::fcntl_getfl(opened.fd().as_fd()).unwrap();
-                    assert_eq!(flags.contains(OFlags::DIRECT), on_nfs);
-                }
-                // Some file systems in memory have no direct access.
-                Err(refused) => assert!(on_nfs, "{refused}"),
-            }
-        }
-    }
 
     #[test]
     fn a_file_system_without_an_id_is_identified_by_its_mount_source() {

@@ -32,6 +32,7 @@ impl Volume {
             attributes: Some(new.attributes.intersection(KEPT_ATTRIBUTES)),
             creation: new.creation.or_else(|| Some(birth(statx))),
             change: Some(Changed { at: now(), written: last_write(statx) }),
+            allocation: self.uncounted_allocation(new.allocation),
         };
         store_dos(&target, dos)?;
         if let Some(descriptor) = &new.security {
@@ -98,7 +99,7 @@ impl Volume {
     }
 
     /// Edits the stored attributes and times. ChangeTime becomes `change`, or the current time if that is `None`.
-    fn change_dos(
+    pub(super) fn change_dos(
         &self,
         target: &Target<'_>,
         change: Option<FileTime>,
@@ -134,6 +135,7 @@ impl Volume {
         self.change_dos(&target, None, |kept| {
             kept.attributes = Some(what.attributes.intersection(KEPT_ATTRIBUTES));
             kept.creation = what.supersede.then(now).or(kept.creation);
+            kept.allocation = self.uncounted_allocation(what.allocation);
         })?;
         reparse::forget(&target)?;
         for (name, value) in &what.attributes_extended {

@@ -6,6 +6,7 @@
 //! The issuer of an operation is not checked, because POSIX has no means for that. Instead, a
 //! fencer has to prove that an incarnation is dead.
 
+mod allocation_size;
 mod append;
 mod attribute_cache;
 mod copying;
@@ -28,7 +29,9 @@ mod names;
 mod open_fd;
 mod pool;
 mod posix_acl;
+mod profile;
 mod read_buffers;
+mod read_range;
 mod refusal;
 mod removable;
 mod reparse;
@@ -55,9 +58,9 @@ use holdfast_proto::types::{FileKey, FileTime, VolumeId};
 
 use super::{
     DirRef, Entry, FileKind, FileRef, FileStat, HostChange, IntentMark, Issuer, LinkTarget,
-    LockHolders, Marked, NameChange, Named, NewFile, NewNode, OpenAccess, Removed, RenameMode,
-    Renamed, Resolved, SnapshotPattern, Staged, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
-    VolumePath, VolumeStatistics, WatchScope,
+    LockHolders, Marked, MountReport, NameChange, Named, NewFile, NewNode, OpenAccess, Removed,
+    RenameMode, Renamed, Resolved, SnapshotPattern, Staged, StorageLock, Vfs, VfsError, VfsFile,
+    VfsResult, VolumePath, VolumeStatistics, WatchScope,
 };
 use errno::on;
 use file::LocalFile;
@@ -310,6 +313,9 @@ impl Vfs for LocalVolume {
         let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
         self.run(move |volume| {
             let (key, fd) = volume.create_new(&dir, &name, &new)?;
+            if let Some(fd) = &fd {
+                volume.profile.avoid_stale_data(fd.as_fd()).map_err(on("open"))?;
+            }
             let opened = fd.map(|fd| LocalFile::new(volume, fd, key, FileKind::File, true));
             let opened = opened.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
             Ok(NewFile { key, opened })
@@ -426,6 +432,10 @@ impl Vfs for LocalVolume {
     async fn lock(&self, _by: Issuer, object: &DirRef) -> VfsResult<StorageLock> {
         let object = object.clone();
         self.run(move |volume| volume.lock_object(&object)).await
+    }
+
+    async fn inspect_mount(&self, _by: Issuer) -> VfsResult<MountReport> {
+        self.run(|volume| volume.inspect_mount()).await
     }
 
     async fn trial_folder(&self, _by: Issuer) -> VfsResult<DirRef> {

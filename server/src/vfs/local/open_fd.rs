@@ -14,6 +14,7 @@ use super::errno::on;
 use super::in_memory;
 use super::listing::Window;
 use super::read_buffers::ReadBuffer;
+use super::read_range::read_range;
 use super::reservation;
 use super::sync_group::{Lost, SyncGroup};
 use super::target::Target;
@@ -84,15 +85,9 @@ impl OpenFd {
 
     pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {
         let mut buffer = ReadBuffer::new(len);
-        let mut filled = 0;
-        while filled < len {
-            let at = offset + filled as u64;
-            match retry(|| rustix::io::pread(&self.fd, &mut buffer.space()[filled..], at)) {
-                Ok(0) => break,
-                Ok(read) => filled += read,
-                Err(errno) => return Err(on("read")(errno)),
-            }
-        }
+        let read = |into: &mut [u8], at| retry(|| rustix::io::pread(&self.fd, &mut *into, at));
+        let filled = read_range(buffer.space(), offset, read, |at| self.ends_at(at));
+        let filled = filled.map_err(on("read"))?;
         Ok(buffer.into_bytes(filled))
     }
 
@@ -113,6 +108,7 @@ impl OpenFd {
     pub(super) fn own_data(&self) -> VfsResult<StreamInfo> {
         let stat = rustix::fs::fstat(&self.fd).map_err(on("stat"))?;
         let allocated = (stat.st_blocks as u64).saturating_mul(512);
+        let allocated = allocated.max(self.volume.stored_allocation(&self.target())?);
         Ok(StreamInfo { name: ":".to_owned(), len: stat.st_size as u64, allocated })
     }
 

@@ -18,7 +18,7 @@ use super::attribute_cache::{AttributeCache, tells_changes_apart};
 use super::create;
 use super::dos_attributes::{DOS_ATTRIBUTE, DosAttributes};
 use super::errno::on;
-use super::file_system::is_nfs;
+use super::file_system::profile_of;
 use super::hidden_folders::{folds_names, open_staging};
 use super::host_changes::{HostWatches, watch_scope};
 use super::identity::{self, Identity, OF_THE_PAST, Subvolume, has_birth_time};
@@ -28,6 +28,7 @@ use super::listing::KeptNames;
 use super::metadata::room_of_extended;
 use super::name_cache::NameCache;
 use super::pool::Pool;
+use super::profile::Profile;
 use super::refusal::VolumeRefusal;
 use super::reparse;
 use super::security::{Security, has_security};
@@ -89,7 +90,8 @@ pub(super) struct Volume {
     /// A local file system, which holds inode and attributes of an open file in memory: they can be read without
     /// leaving the task. On other ones, reading them may mean waiting for another host.
     pub(super) stats_at_once: bool,
-    pub(super) on_nfs: bool,
+    /// The profile of the file system that contains the root.
+    pub(super) profile: Profile,
     /// The device of the root, if new objects on it become stable with their names.
     pub(super) journaled: Option<Device>,
     /// Every change of a file gives it another change time.
@@ -145,12 +147,14 @@ impl Volume {
             };
             let subvolume = Subvolume::of(&target, &statx)?;
             let root_id = identity.file_id(&target, &statx)?;
-            Ok((identity, has_birth_time(&statx), subvolume, root_id))
+            Ok((identity, statx, subvolume, root_id))
         });
-        let (identity, tells_birth_times, subvolume, root_id) = probed.map_err(|errno| {
+        let (identity, statx, subvolume, root_id) = probed.map_err(|errno| {
             VolumeRefusal::NoExtendedAttributes { path: at(), reason: errno.to_string() }
         })?;
-        identity.must_be_kept_to(tells_birth_times)?;
+        identity.must_be_kept_to(has_birth_time(&statx))?;
+        let profile = profile_of(root.as_fd(), &statx)
+            .map_err(|errno| VolumeRefusal::Root { path: at(), reason: errno.to_string() })?;
         let root_id = root_id | if view == View::Past { OF_THE_PAST } else { 0 };
         let stats_at_once = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS, TMPFS]);
         let changes_exactly = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS]);
@@ -166,7 +170,7 @@ impl Volume {
             view,
             snapshot_depth: 0,
             stats_at_once,
-            on_nfs: is_nfs(root.as_fd()),
+            profile,
             watch_scope: watch_scope(root.as_fd()),
             journaled: journaled_device(root.as_fd()),
             changes_exactly,
@@ -270,7 +274,11 @@ impl Volume {
             file: key,
             kind,
             len: if is_file { statx.stx_size } else { 0 },
-            allocated: if is_file { self.room_of_data(target, statx) } else { 0 },
+            allocated: if is_file {
+                self.room_of_data(target, statx).max(dos.allocation)
+            } else {
+                0
+            },
             times: FileTimes {
                 creation: dos.creation.unwrap_or_else(|| birth(statx)),
                 access: file_time(statx.stx_atime.tv_sec, statx.stx_atime.tv_nsec),

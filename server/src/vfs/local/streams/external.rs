@@ -10,7 +10,6 @@ use holdfast_proto::types::FileKey;
 use rustix::fs::{AtFlags, Mode, OFlags, Statx, XattrFlags};
 use rustix::io::Errno;
 
-use super::super::file_system::access_directly;
 use super::Source;
 use super::attribute::Pointer;
 use crate::vfs::byte_names::text_of;
@@ -54,9 +53,7 @@ impl Volume {
             None => path_of(pointer),
         };
         let opened = beneath(self.root(), &path, flags, Mode::empty()).map_err(on(FAILED))?;
-        if self.on_nfs {
-            access_directly(opened.as_fd()).map_err(on(FAILED))?;
-        }
+        self.profile.avoid_stale_data(opened.as_fd()).map_err(on(FAILED))?;
         Ok(opened)
     }
 
