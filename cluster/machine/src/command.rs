@@ -24,7 +24,7 @@ use holdfast_proto::types::{
 pub use app_instance::{AppInstance, AppInstanceVersion};
 pub use domain::{DomainSettings, Keytab, NtlmRule};
 pub use lease_name::LeaseName;
-pub use nodes::{FenceProof, NodeIdentity};
+pub use nodes::{FenceProof, NodeIdentity, StorageClient};
 pub use place::Place;
 pub use recorded_file::RecordedFile;
 pub use settings::{KerberosKeys, ShareEntry, Timers, UserSettings};

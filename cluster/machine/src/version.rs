@@ -47,6 +47,8 @@ pub const REPLAY_CACHE: u32 = 9;
 pub const RENAME_MOVES_OWN_OPENS: u32 = 9;
 /// The version since which a delegation covers the files of one directory, and not the tree beneath it.
 pub const DELEGATION_BY_DIRECTORY: u32 = 9;
+/// The version since which every replica keeps the storage clients and the watchdog of a node.
+pub const FENCE_DETAILS: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

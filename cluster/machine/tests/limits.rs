@@ -213,6 +213,18 @@ fn the_identity_of_a_node_is_limited() {
     world.is_bounded(limits::PROVEN_VOLUMES, "volumes by command", |count| {
         join_as(2, NodeIdentity { volumes_by_command: volumes(count), ..identity() })
     });
+    let with_clients = |count, file_system, address| {
+        let client = StorageClient { volume: VolumeId(1), file_system, id: 1, address };
+        join_as(2, NodeIdentity { storage_clients: vec![client; count], ..identity() })
+    };
+    world.is_bounded(limits::PROVEN_VOLUMES, "clients", |count| {
+        with_clients(count, text(1), text(1))
+    });
+    world
+        .is_bounded(limits::TEXT_BYTES, "file system", |size| with_clients(1, text(size), text(1)));
+    world.is_bounded(limits::TEXT_BYTES, "client address", |size| {
+        with_clients(1, text(1), text(size))
+    });
     world.is_bounded(limits::PROVEN_VOLUMES, "proven volumes", |count| Command::FenceNode {
         life: world.life,
         proof: FenceProof::Command { exit_status: 0 },

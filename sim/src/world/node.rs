@@ -159,6 +159,8 @@ fn config(world: &World, number: u64, boot: u64) -> NodeConfig {
             folder: None,
             fenced_by_command: world.plan.fencing != Fencing::Kill,
             volumes_by_command: Vec::new(),
+            storage_clients: Vec::new(),
+            watchdog_seconds: 0,
         },
         security: PeerSecurity::Simulated,
         timing: world.plan.elections.into(),

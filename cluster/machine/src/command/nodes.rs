@@ -66,6 +66,24 @@ pub struct NodeIdentity {
     pub fenced_by_command: bool,
     /// Volumes for which only the fence command is a proof, if `fenced_by_command` is not set for all.
     pub volumes_by_command: Vec<VolumeId>,
+    /// The clients through which this life reaches its volumes, where the storage can evict a single client.
+    ///
+    /// Only fencers read this field and the next, and no decision of the state machine depends on them: replicas before
+    /// [`version::FENCE_DETAILS`] drop both. A fencer that lacks them brings no proof.
+    pub storage_clients: Vec<StorageClient>,
+    /// Timeout of the watchdog device that resets the host if this life stops. 0: none.
+    pub watchdog_seconds: u32,
+}
+
+/// One instance of a file system's client, such as a mount of CephFS. A new mount is another instance.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct StorageClient {
+    pub volume: VolumeId,
+    /// Names the storage cluster and its file system, within which `id` and `address` are unique.
+    pub file_system: String,
+    pub id: u64,
+    /// The address by which the storage servers recognise this instance, and no other of the same host.
+    pub address: String,
 }
 
 impl NodeIdentity {

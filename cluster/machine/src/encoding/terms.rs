@@ -9,7 +9,7 @@ use super::value::Encoded;
 use crate::command::{
     AppInstance, AppInstanceVersion, ChangedOpen, DomainSettings, Durability, FenceProof,
     LeaseRequest, LockRange, LockSequence, NodeIdentity, NodeLife, OpenRef, OpenTerms, Place,
-    ShareEntry, ShareSettings, SubmitId, Timers, UserSettings,
+    ShareEntry, ShareSettings, StorageClient, SubmitId, Timers, UserSettings,
 };
 
 record!(NodeLife => pb::NodeLife { node: bare, incarnation: bare });
@@ -26,7 +26,11 @@ record!(LockSequence => pb::LockSequence { index: bare, number: bare });
 record!(NodeIdentity => pb::NodeIdentity {
     name: bare, smb_address: bare, peer_address: bare, boot_id: bare, pid: bare,
     process_start: bare, lock_path: bare, machine_version: bare, folder: opt,
-    fenced_by_command: bare, volumes_by_command: many
+    fenced_by_command: bare, volumes_by_command: many, storage_clients: many,
+    watchdog_seconds: bare
+});
+record!(StorageClient => pb::StorageClient {
+    volume: bare, file_system: bare, id: bare, address: bare
 });
 record!(ShareSettings => pb::ShareSettings {
     name: bare, comment: bare, volume: bare, path: bare, continuously_available: bare,

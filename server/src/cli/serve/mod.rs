@@ -155,6 +155,8 @@ fn identity(config: &NodeConfig, held: &Held) -> NodeIdentity {
         folder: None,
         fenced_by_command: all,
         volumes_by_command: some.collect(),
+        storage_clients: Vec::new(),
+        watchdog_seconds: 0,
     }
 }
 

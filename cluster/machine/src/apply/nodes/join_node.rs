@@ -7,6 +7,7 @@ use crate::apply::*;
 use crate::command::{FenceProof, NodeIdentity};
 use crate::planted::{self, PlantedBug};
 use crate::state::{NodeEnd, NodeRecord, NodeStatus, ScopedProof, limits};
+use crate::version;
 
 impl Transition<'_> {
     pub(in crate::apply) fn join_node(
@@ -16,6 +17,10 @@ impl Transition<'_> {
         proof: &FenceProof,
     ) -> Verdict {
         check_identity(identity)?;
+        // Older replicas do not see the clients, and would accept the join.
+        if self.state.version() >= version::FENCE_DETAILS && !clients_fit(identity) {
+            return Err(Refusal::InvalidParameter);
+        }
         if identity.known_version() < self.state.version() {
             return Err(Refusal::OldVersion);
         }
@@ -79,6 +84,12 @@ impl Transition<'_> {
 
 fn joined(record: &NodeRecord) -> Outcome {
     Outcome::Joined { incarnation: record.incarnation, session_prefix: record.session_prefix }
+}
+
+fn clients_fit(identity: &NodeIdentity) -> bool {
+    let clients = &identity.storage_clients;
+    let mut texts = clients.iter().flat_map(|client| [&client.file_system, &client.address]);
+    clients.len() <= limits::PROVEN_VOLUMES && texts.all(|text| text.len() <= limits::TEXT_BYTES)
 }
 
 fn check_identity(identity: &NodeIdentity) -> Result<(), Refusal> {
