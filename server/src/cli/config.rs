@@ -1,14 +1,20 @@
 //! `holdfast config`: checks a settings file before a node depends on it.
 
+use std::error::Error;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Subcommand;
+use holdfast_proto::types::Guid;
 
-use super::CommandResult;
 use super::node_selector::{ConfigFile, done};
+use super::{CommandResult, block_on};
 use crate::config::NodeConfig;
 use crate::host::certificates::CertificateFolder;
+use crate::host::clock::HostClock;
+use crate::host::fence::{FenceContext, NodeFencer};
+use crate::host::folder::LifeStamp;
 
 /// Commands for settings files.
 #[derive(Subcommand)]
@@ -134,13 +140,39 @@ pub fn run(command: ConfigCommand) -> CommandResult {
     for missing in missing_on_this_host(&config) {
         eprintln!("warning: {missing}");
     }
+    if is_for_this_host(&config) {
+        let problems = block_on(fence_problems(&config))?;
+        if !problems.is_empty() {
+            let problems = problems.join("\n");
+            return Err(format!("{}: the fence cannot work: {problems}", file.display()).into());
+        }
+    }
     done(format_args!("{}: {}", file.display(), text(&config)))
+}
+
+fn is_for_this_host(config: &NodeConfig) -> bool {
+    // A socket can only have an address of its own host.
+    UdpSocket::bind((config.peer_listen.ip(), 0)).is_ok()
+}
+
+/// Checks the fence methods as a node does at its start.
+async fn fence_problems(config: &NodeConfig) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
+    let context = FenceContext {
+        own: config.id,
+        process: LifeStamp::of_this_process()?,
+        // Only fencing itself needs the id, and the cluster may not exist yet.
+        cluster: Guid::ZERO,
+        volume: None,
+        clock: Arc::new(HostClock),
+        log: Arc::default(),
+    };
+    let volumes = config.volumes.keys().copied().collect();
+    Ok(NodeFencer::new(&config.fence, volumes, context).check().await)
 }
 
 /// Names what the node needs and this host lacks. Empty if the file is for another host.
 fn missing_on_this_host(config: &NodeConfig) -> Vec<String> {
-    // A socket can only have an address of its own host.
-    if UdpSocket::bind((config.peer_listen.ip(), 0)).is_err() {
+    if !is_for_this_host(config) {
         return Vec::new();
     }
     let mut missing = Vec::new();

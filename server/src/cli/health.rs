@@ -7,6 +7,7 @@ use holdfast_cluster::ports::Clock;
 
 use super::block_on;
 use super::node_selector::NodeSelector;
+use super::status_warnings::reported_troubles;
 use crate::admin::pb::node::Standing;
 use crate::admin::{AdminClient, pb};
 use crate::host::certificates::{ENDS_SOON, date};
@@ -148,10 +149,8 @@ fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
         let is_itself = node.id == status.node;
         trouble_of(node).filter(|_| !is_itself).map(|what| format!("node {} {what}", node.id))
     }));
-    let others = status.nodes.iter().filter(|node| node.id != status.node);
-    troubles.extend(others.flat_map(|node| {
-        node.troubles.iter().map(|trouble| format!("node {}: {trouble}", node.id))
-    }));
+    troubles
+        .extend(reported_troubles(status).map(|(node, trouble)| format!("node {node}: {trouble}")));
     troubles.extend(status.fencing_failures.iter().map(|failure| {
         format!("fencing node {} fails, and its files are blocked: {}", failure.node, failure.why)
     }));

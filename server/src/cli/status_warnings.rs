@@ -9,6 +9,7 @@ use super::listing::printable;
 use crate::admin::pb;
 use crate::admin::pb::node::Standing;
 use crate::host::certificates::{ENDS_SOON, date};
+use crate::host::fence::FENCE_TROUBLE;
 
 const DAY: u64 = 24 * 60 * 60;
 
@@ -19,7 +20,7 @@ pub fn all(status: &pb::StatusReply, now: Duration) -> String {
         + &quorum(status)
         + &certificates
         + &outdated(status)
-        + &other_nodes(status)
+        + &troubles(status)
         + &blocked_directories(status)
 }
 
@@ -92,13 +93,16 @@ fn programs(status: &pb::StatusReply) -> String {
     }
 }
 
-/// Reports what the other nodes say is wrong with them. The lines about the answering node are more detailed.
-fn other_nodes(status: &pb::StatusReply) -> String {
-    let others = status.nodes.iter().filter(|node| node.id != status.node);
-    let lines = others.flat_map(|node| {
-        node.troubles.iter().map(|trouble| format!("TROUBLE   node {}: {trouble}\n", node.id))
-    });
-    lines.collect()
+fn troubles(status: &pb::StatusReply) -> String {
+    let line = |(node, trouble)| format!("TROUBLE   node {node}: {trouble}\n");
+    reported_troubles(status).map(line).collect()
+}
+
+/// What nodes report to be wrong with them, by node id. The status has more detailed fields for the answering node,
+/// except for its fence.
+pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
+    let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
+    all.filter(|(node, trouble)| *node != status.node || trouble.starts_with(FENCE_TROUBLE))
 }
 
 /// Reports when a node's certificates expire. Empty for a node without certificates. `now` is the
@@ -181,13 +185,16 @@ mod tests {
             ..pb::Node::default()
         };
         let nodes = vec![
-            node(1, "0.1.0", &["its own lines say more"]),
+            node(1, "0.1.0", &["its own lines say more", "fence: no rights"]),
             node(2, "0.2.0", &["log: the disk is full"]),
             node(3, "0.1.0", &[]),
             node(4, "", &[]),
         ];
         let status = pb::StatusReply { node: 1, nodes, ..pb::StatusReply::default() };
-        assert_eq!(other_nodes(&status), "TROUBLE   node 2: log: the disk is full\n");
+        assert_eq!(
+            troubles(&status),
+            "TROUBLE   node 1: fence: no rights\nTROUBLE   node 2: log: the disk is full\n"
+        );
         assert_eq!(programs(&status), "program   0.1.0 on node 1, 3; 0.2.0 on node 2\n");
         assert_eq!(programs(&pb::StatusReply::default()), "");
     }

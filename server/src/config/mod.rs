@@ -29,7 +29,7 @@ use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::input::{self, InputError, SizeLimit};
 use crate::vfs::SnapshotPattern;
-pub use fence::{FenceCommand, FenceSettings, FenceUse, VolumeFence};
+pub use fence::{FenceCommand, FenceMethod, FenceSettings, FenceUse, VolumeFence};
 pub use metrics::MetricsSettings;
 pub use problem::{ConfigError, Problem};
 use reader::{Document, Section};

@@ -26,7 +26,7 @@ use crate::cli::CommandResult;
 use crate::cli::chaos::child_nodes::ChildNodes;
 use crate::cli::chaos::cluster::Cluster;
 use crate::cli::chaos::timeline::{Event as Happened, Timeline};
-use crate::config::{FenceCommand, FenceSettings, FenceUse, NODES_MAX};
+use crate::config::{FenceCommand, FenceMethod, FenceSettings, FenceUse, NODES_MAX};
 use crate::host::clock::HostClock;
 use crate::host::folder::write_whole;
 use layout::{Access, ClientPorts, Layout};
@@ -107,7 +107,8 @@ impl DevArguments {
             command.timeout = Duration::from_secs(seconds);
         }
         let used = FenceUse::Command;
-        Ok(FenceSettings { command: Some(command), used, ..FenceSettings::default() })
+        let method = Some(FenceMethod::Command(command));
+        Ok(FenceSettings { method, used, ..FenceSettings::default() })
     }
 }
 

@@ -22,7 +22,7 @@ use super::{Held, identity, process};
 use crate::admin::monitoring::{self, LogTimes};
 use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
 use crate::auth::{NameService, SystemKerberos, Winbind};
-use crate::config::{FenceCommand, NodeConfig};
+use crate::config::NodeConfig;
 use crate::doctor::network::PathLimits;
 use crate::host::addresses::AddressPort;
 use crate::host::addresses::linux::{HostInterface, HostInterfaces};
@@ -31,7 +31,7 @@ use crate::host::certificates::{
     CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
 };
 use crate::host::clock::HostClock;
-use crate::host::fence::{CommandFencer, FenceLog, NodeFencer, SameHostFencer, start_watchdog};
+use crate::host::fence::{FenceContext, FenceLog, NodeFencer, start_watchdog};
 use crate::host::folder::NodeFolder;
 use crate::host::random::HostRandom;
 use crate::node::Node;
@@ -231,6 +231,9 @@ impl Joined<'_> {
         }
         let listened = self.config.smb_listen.iter().map(SocketAddr::ip).collect();
         node.addresses.set_host(Arc::new(HostInterfaces), listened);
+        let report =
+            trouble_report(self.member.clone(), self.credentials.clone(), self.fencings.clone());
+        node.set_trouble_report(report);
         let clock = (self.clock.clone(), self.credentials.clone());
         let membership = membership(self.config, &self.member, &node, clock);
         assert!(self.membership.set(membership).is_ok(), "a process joins once");
@@ -296,18 +299,17 @@ fn membership(
         election: config.timers.election_min,
         lease: raft::NODE_LEASE,
     };
-    let own = credentials.clone();
-    let view = MemberView { member: member.clone(), node: node.clone(), clock, credentials: own };
+    let view = MemberView { member: member.clone(), node: node.clone(), clock, credentials };
     let cluster: Arc<dyn Cluster> = member.clone();
-    node.set_trouble_report(trouble_report(member.clone(), credentials));
     let log_times = LogTimes { commits: member.commits(), syncs: member.syncs() };
     Membership { cluster, view: Arc::new(view), node: node.clone(), path_limits, log_times }
 }
 
-/// Finds out what is wrong with the log and the certificates of this node, for the status on other nodes.
+/// Finds out what is wrong with the log, the certificates and the fence of this node, for the status on other nodes.
 fn trouble_report(
     member: Arc<raft::Node>,
     credentials: Option<Arc<PeerCredentials>>,
+    fencings: Arc<FenceLog>,
 ) -> TroubleReport {
     Arc::new(move || {
         let log = member.log_trouble().map(|why| format!("log: {why}"));
@@ -315,7 +317,7 @@ fn trouble_report(
         let until = until.map(|until| until.node.min(until.authority));
         let ends = until.filter(|until| *until < HostClock.wall() + ENDS_SOON);
         let ends = ends.map(|until| format!("its certificate is valid until {}", date(until)));
-        log.into_iter().chain(ends).collect()
+        log.into_iter().chain(ends).chain(fencings.troubles()).collect()
     })
 }
 
@@ -433,7 +435,7 @@ async fn ports(
         kv: stores.kv,
         clock: Arc::clone(clock),
         random: Arc::clone(random),
-        fencer: Arc::new(fencer),
+        fencer,
         peer_handler: peers.clone(),
     };
     Ok((ports, cluster_id, waits))
@@ -445,18 +447,20 @@ fn fencer(
     cluster_id: Guid,
     clock: &Arc<dyn Clock>,
     fencings: &Arc<FenceLog>,
-) -> NodeFencer {
-    let (clock_of, log_of) = (|| Arc::clone(clock), || Arc::clone(fencings));
-    let same_host = SameHostFencer::new(held.stamp.boot_id.clone(), clock_of(), log_of());
-    let run = |command: &FenceCommand| {
-        let (command, stamp) = (command.clone(), held.stamp.clone());
-        CommandFencer::new(command, config.id, stamp, cluster_id, clock_of(), log_of())
+) -> Arc<NodeFencer> {
+    let context = FenceContext {
+        own: config.id,
+        process: held.stamp.clone(),
+        cluster: cluster_id,
+        volume: None,
+        clock: Arc::clone(clock),
+        log: Arc::clone(fencings),
     };
-    let command = config.fence.command.as_ref().map(run);
-    let apart =
-        config.fence.apart.iter().map(|(volume, own)| (*volume, run(&own.command), own.used));
-    NodeFencer::new(same_host, command, config.fence.used, clock_of(), log_of())
-        .with_volumes(config.volumes.keys().copied().collect(), apart)
+    let volumes = config.volumes.keys().copied().collect();
+    let fencer = Arc::new(NodeFencer::new(&config.fence, volumes, context));
+    // The task ends with the runtime, and so with the process.
+    tokio::spawn(fencer.clone().keep_checking());
+    fencer
 }
 
 /// How this node and the others authenticate each other.

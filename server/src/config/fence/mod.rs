@@ -1,61 +1,70 @@
-//! Configuration of fencing: the fence commands of the site, if it has any.
+//! The sections `[fence]` and `[volume.fence]`: the method by which nodes are cut off from the storage.
+
+mod command;
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use holdfast_proto::types::VolumeId;
 
-use super::quoted;
 use super::reader::Section;
+pub use command::FenceCommand;
 
-/// Timeout of a fence command, if none is configured.
+/// Timeout of one attempt to fence, if none is configured.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<u64> = 1..=600;
+/// The settings and subsections that select a method. A section has at most one of them.
+const METHOD_KEYS: &[&str] = &["command"];
 
-/// A program of the site that cuts a node off.
+/// What cuts a node off from the storage, or its host from power.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FenceCommand {
-    /// Absolute path. The program is run without a shell.
-    pub program: PathBuf,
-    pub arguments: Vec<String>,
-    /// After this time the program is killed, and has proved nothing.
-    pub timeout: Duration,
+pub enum FenceMethod {
+    Command(FenceCommand),
 }
 
-impl FenceCommand {
-    /// A command with the default timeout: the program, then its arguments.
-    ///
-    /// # Errors
-    /// What is wrong with the words or the program, and what would be right.
-    pub fn of_words(mut words: Vec<String>) -> Result<FenceCommand, String> {
-        if words.is_empty() {
-            return Err("the list is empty; name a program and its arguments: \
-                        [\"/usr/local/sbin/cut-off\", \"now\"]"
-                .to_owned());
+impl FenceMethod {
+    /// After this time an attempt is given up, and has proved nothing.
+    pub fn timeout(&self) -> Duration {
+        match self {
+            FenceMethod::Command(command) => command.timeout,
         }
-        let program = PathBuf::from(words.remove(0));
-        check_program(&program)?;
-        Ok(FenceCommand { program, arguments: words, timeout: TIMEOUT_DEFAULT })
+    }
+
+    /// Reads the method that `key`, one of [`METHOD_KEYS`], selects.
+    fn read(section: &Section<'_>, key: &'static str, timeout: Duration) -> Option<FenceMethod> {
+        FenceCommand::read(section, key, timeout).map(FenceMethod::Command)
+    }
+
+    /// The section `table` with this method.
+    fn to_toml(&self, table: &str, used: FenceUse) -> String {
+        let used = match used {
+            FenceUse::Process => "process",
+            FenceUse::Command => "command",
+        };
+        let seconds = self.timeout().as_secs();
+        let common = format!("timeout_seconds = {seconds}\nuse = \"{used}\"\n");
+        match self {
+            FenceMethod::Command(command) => {
+                format!("[{table}]\n{}{common}", command.to_toml("command"))
+            }
+        }
     }
 }
 
 /// How a node is ended if this host can observe its process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum FenceUse {
-    /// SIGKILL to processes of this host; the command for nodes of other hosts.
+    /// SIGKILL to processes of this host; the method for nodes of other hosts.
     #[default]
     Process,
-    /// The command for every node.
+    /// The method for every node.
     Command,
 }
 
-/// How nodes are cut off from a volume that has a fence command of its own.
+/// How nodes are cut off from a volume that has a fence method of its own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VolumeFence {
-    pub command: FenceCommand,
+    pub method: FenceMethod,
     pub used: FenceUse,
 }
 
@@ -63,14 +72,14 @@ pub struct VolumeFence {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct FenceSettings {
     /// `None`: only nodes of this host can be fenced.
-    pub command: Option<FenceCommand>,
+    pub method: Option<FenceMethod>,
     pub used: FenceUse,
-    /// Volumes with a fence command of their own.
+    /// Volumes with a fence method of their own.
     pub apart: BTreeMap<VolumeId, VolumeFence>,
 }
 
 impl FenceSettings {
-    /// True if only a command can prove that a node has no access to the volume any more.
+    /// True if only the fence method can prove that a node has no access to the volume any more.
     pub fn demands_command(&self, volume: VolumeId) -> bool {
         let used = self.apart.get(&volume).map_or(self.used, |own| own.used);
         used == FenceUse::Command
@@ -78,8 +87,8 @@ impl FenceSettings {
 
     /// Reads the section `[fence]`. Missing settings have their default.
     pub(super) fn read(section: &Section<'_>) -> Option<FenceSettings> {
-        let Read { left_out, command, used } = read(section)?;
-        if left_out {
+        let SectionContent { method, used } = read(section)?;
+        if method.is_none() {
             let needs = "there is no command that it could be about: add command = \
                          [\"/usr/local/sbin/cut-off\"], or leave it out";
             if !section.absent("timeout_seconds") {
@@ -89,52 +98,46 @@ impl FenceSettings {
                 section.wrong("use", needs);
             }
         }
-        Some(FenceSettings { command, used: used.unwrap_or_default(), apart: BTreeMap::new() })
+        Some(FenceSettings { method, used: used.unwrap_or_default(), apart: BTreeMap::new() })
     }
 
     /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
     pub(super) fn read_volume(&mut self, volume: VolumeId, section: &Section<'_>) {
-        let Some(Read { left_out, command, used }) = read(section) else { return };
-        if left_out {
-            section.wrong(
+        let Some(SectionContent { method, used }) = read(section) else { return };
+        let Some(method) = method else {
+            return section.wrong(
                 "command",
                 "name what cuts a node off from this volume, such as \
                  [\"/usr/local/sbin/cut-off\"], or leave the section out",
             );
-        }
-        let used = used.unwrap_or(self.used);
-        self.apart.extend(command.map(|command| (volume, VolumeFence { command, used })));
+        };
+        self.apart.insert(volume, VolumeFence { method, used: used.unwrap_or(self.used) });
     }
 
-    /// The section `[fence]`. Empty if there is no command.
+    /// The section `[fence]`. Empty if there is no method.
     pub(super) fn to_toml(&self) -> String {
-        let Some(command) = &self.command else { return String::new() };
-        format!("\n[fence]\n{}", lines(command, self.used))
+        let Some(method) = &self.method else { return String::new() };
+        format!("\n{}", method.to_toml("fence", self.used))
     }
 
     /// The section `[volume.fence]` of a volume. Empty if the volume has none.
     pub(super) fn volume_to_toml(&self, volume: VolumeId) -> String {
         let Some(own) = self.apart.get(&volume) else { return String::new() };
-        format!("[volume.fence]\n{}", lines(&own.command, own.used))
+        own.method.to_toml("volume.fence", own.used)
     }
 }
 
-/// Content of one section.
-struct Read {
-    left_out: bool,
-    command: Option<FenceCommand>,
+/// The settings that `[fence]` and `[volume.fence]` have in common. `None`: left out.
+struct SectionContent {
+    method: Option<FenceMethod>,
     used: Option<FenceUse>,
 }
 
 /// Reads one section. `None` if something is wrong, which is recorded.
-fn read(section: &Section<'_>) -> Option<Read> {
-    let left_out = section.absent("command");
-    let command = section.optional("command", |v| v.words().and_then(FenceCommand::of_words));
-    let timed = !section.absent("timeout_seconds");
-    let timeout =
-        section.optional("timeout_seconds", |v| v.number(TIMEOUT_SECONDS)).map(Duration::from_secs);
-    let chosen = !section.absent("use");
-    let used = section.optional("use", |v| match v.text()?.as_str() {
+fn read(section: &Section<'_>) -> Option<SectionContent> {
+    let seconds = section.optional("timeout_seconds", |value| value.number(TIMEOUT_SECONDS));
+    let timeout = seconds.map_or(TIMEOUT_DEFAULT, Duration::from_secs);
+    let used = section.optional("use", |value| match value.text()?.as_str() {
         "process" => Ok(FenceUse::Process),
         "command" => Ok(FenceUse::Command),
         other => Err(format!(
@@ -142,81 +145,26 @@ fn read(section: &Section<'_>) -> Option<Read> {
              others) nor \"command\" (the command for every node)"
         )),
     });
-    section.finish();
-    let wrong = (!left_out && command.is_none())
-        || (timed && timeout.is_none())
-        || (chosen && used.is_none());
-    let command = command
-        .map(|command| FenceCommand { timeout: timeout.unwrap_or(command.timeout), ..command });
-    (!wrong).then_some(Read { left_out, command, used })
-}
-
-fn lines(command: &FenceCommand, used: FenceUse) -> String {
-    let mut words = vec![quoted(&command.program.to_string_lossy())];
-    words.extend(command.arguments.iter().map(|argument| quoted(argument)));
-    let used = match used {
-        FenceUse::Process => "process",
-        FenceUse::Command => "command",
-    };
-    format!(
-        "command = [{}]\ntimeout_seconds = {}\nuse = \"{used}\"\n",
-        words.join(", "),
-        command.timeout.as_secs()
-    )
-}
-
-/// Checks a fence program. A node runs it with its own rights and trusts its result. The program
-/// must therefore exist, and no other user may be able to replace it.
-fn check_program(program: &Path) -> Result<(), String> {
-    let shown = program.display();
-    if !program.is_absolute() {
-        return Err(format!(
-            "\"{shown}\" is not an absolute path such as /usr/local/sbin/cut-off; no search path \
-             and no shell is used"
-        ));
-    }
-    let wrong = |error| format!("{shown}: {error}; name a program that is on this host");
-    let real = fs::canonicalize(program).map_err(wrong)?;
-    let found = fs::metadata(&real).map_err(wrong)?;
-    if !found.is_file() {
-        return Err(format!("{shown} is not a file; name a program"));
-    }
-    if found.mode() & 0o111 == 0 {
-        return Err(format!("{shown} is not executable: chmod 0755 {shown}"));
-    }
-    if found.mode() & 0o022 != 0 {
-        return Err(format!(
-            "{shown} may be written by others than its owner, who could then have anything run by \
-             this node: chmod go-w {shown}"
-        ));
-    }
-    let own = rustix::process::geteuid().as_raw();
-    if found.uid() != 0 && found.uid() != own && own != 0 {
-        return Err(format!(
-            "{shown} belongs to user id {}; it must be root's, or belong to the user who runs this \
-             node ({own})",
-            found.uid()
-        ));
-    }
-    // A user who may write in a folder above the program could replace it. Group-writable folders
-    // are accepted, because some distributions ship /usr/local like that.
-    let above = program.ancestors().skip(1).chain(real.ancestors().skip(1));
-    for folder in above {
-        let mode = fs::metadata(folder).map_err(wrong)?.mode();
-        if mode & 0o002 != 0 && mode & 0o1000 == 0 {
-            return Err(format!(
-                "{shown}: everybody may write in {}, and put another program there: chmod o-w {}",
-                folder.display(),
-                folder.display()
-            ));
+    let mut selected = Vec::new();
+    for key in METHOD_KEYS {
+        if section.optional(key, |_| Ok(())).is_some() {
+            selected.push(*key);
         }
     }
-    Ok(())
+    let method = selected.first().and_then(|key| FenceMethod::read(section, key, timeout));
+    for key in selected.iter().skip(1) {
+        section.wrong(key, &format!("\"{}\" is set, too: keep one fence method", selected[0]));
+    }
+    section.finish();
+    let is_valid = selected.len() == usize::from(method.is_some())
+        && (seconds.is_some() || section.absent("timeout_seconds"))
+        && (used.is_some() || section.absent("use"));
+    is_valid.then_some(SectionContent { method, used })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::path::Path;
 
     use super::super::tests::{GOOD, problems, refused};
     use super::super::{ConfigError, NodeConfig};
@@ -225,6 +173,12 @@ mod tests {
     fn settings(section: &str) -> Result<FenceSettings, ConfigError> {
         NodeConfig::parse(Path::new("/etc/n.toml"), &format!("{GOOD}{section}"))
             .map(|config| config.fence)
+    }
+
+    fn command_of(method: &FenceMethod) -> &FenceCommand {
+        match method {
+            FenceMethod::Command(command) => command,
+        }
     }
 
     /// The line of the first setting below `[fence]`.
@@ -245,7 +199,7 @@ mod tests {
              use = \"command\"\n",
         )
         .unwrap();
-        let command = read.command.as_ref().unwrap();
+        let command = command_of(read.method.as_ref().unwrap());
         assert_eq!(command.program, Path::new("/bin/sh"));
         assert_eq!(command.arguments, ["-c", "exit \"0\""]);
         assert_eq!(command.timeout, Duration::from_secs(7));
@@ -255,7 +209,7 @@ mod tests {
         assert_eq!(settings("").unwrap(), FenceSettings::default());
         let plain = settings("[fence]\ncommand = [\"/bin/true\"]\n").unwrap();
         assert_eq!(plain.used, FenceUse::Process);
-        assert_eq!(plain.command.unwrap().timeout, TIMEOUT_DEFAULT);
+        assert_eq!(plain.method.unwrap().timeout(), TIMEOUT_DEFAULT);
     }
 
     #[test]
@@ -266,7 +220,7 @@ mod tests {
         let config = NodeConfig::parse(Path::new("/etc/n.toml"), &text).unwrap();
         let [one, two] = [VolumeId(1), VolumeId(2)];
         assert_eq!(config.fence.apart.keys().collect::<Vec<_>>(), [&one]);
-        assert_eq!(config.fence.apart[&one].command.arguments, ["2"]);
+        assert_eq!(command_of(&config.fence.apart[&one].method).arguments, ["2"]);
         assert!(config.fence.demands_command(one), "as the common one, unless it says otherwise");
         let again = NodeConfig::parse(Path::new("/etc/n.toml"), &config.to_toml()).unwrap();
         assert_eq!(again, config);
@@ -295,30 +249,5 @@ mod tests {
         wrong("use = \"sometimes\"", "use", "neither");
         wrong("timeout_seconds = 0\ncommand = [\"/bin/true\"]", "timeout_seconds", "1 to 600");
         wrong("comand = [\"/bin/true\"]", "comand", "did you mean «command»?");
-    }
-
-    #[test]
-    fn a_fence_command_that_others_can_change_is_refused() {
-        let folder = std::env::temp_dir().join(format!("holdfast-fence-{}", std::process::id()));
-        fs::create_dir(&folder).unwrap();
-        let program = folder.join("cut-off");
-        fs::write(&program, "#!/bin/sh\n").unwrap();
-        let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
-        let check = || check_program(&program);
-
-        mode(&program, 0o755).unwrap();
-        let good = check();
-        mode(&program, 0o775).unwrap();
-        let group = check();
-        mode(&program, 0o755).unwrap();
-        mode(&folder, 0o777).unwrap();
-        let anybody = check();
-        mode(&folder, 0o1777).unwrap();
-        let sticky = check();
-        fs::remove_dir_all(&folder).unwrap();
-
-        assert_eq!((good, sticky), (Ok(()), Ok(())));
-        assert!(group.unwrap_err().contains("chmod go-w"));
-        assert!(anybody.unwrap_err().contains("chmod o-w"));
     }
 }

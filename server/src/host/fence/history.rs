@@ -8,6 +8,8 @@ use holdfast_cluster::command::NodeLife;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
+/// Beginning of a node's trouble report about a fence that cannot work.
+pub const FENCE_TROUBLE: &str = "fence: ";
 /// The most proofs that are kept, and also the most failures.
 const RECORDS_MAX: usize = 64;
 
@@ -81,9 +83,27 @@ pub struct FenceFailure {
 pub struct FenceLog {
     records: Mutex<VecDeque<FenceRecord>>,
     failures: Mutex<BTreeMap<(NodeLife, Option<VolumeId>), FenceFailure>>,
+    /// Result of the latest check of the fence methods.
+    problems: Mutex<Vec<String>>,
 }
 
 impl FenceLog {
+    /// Records the result of a check of the fence methods, and logs what has changed.
+    pub(super) fn set_problems(&self, problems: Vec<String>) {
+        let before = std::mem::replace(&mut *self.problems.lock(), problems.clone());
+        for problem in problems.iter().filter(|problem| !before.contains(problem)) {
+            tracing::error!("this node could not fence another one: {problem}");
+        }
+        if problems.is_empty() && !before.is_empty() {
+            tracing::info!("this node can fence other nodes again");
+        }
+    }
+
+    /// Why this node could not fence another one now. Each entry begins with [`FENCE_TROUBLE`].
+    pub fn troubles(&self) -> Vec<String> {
+        self.problems.lock().iter().map(|problem| format!("{FENCE_TROUBLE}{problem}")).collect()
+    }
+
     pub(super) fn add(&self, record: FenceRecord) {
         match &record.means {
             FenceMeans::Command(proof) => {

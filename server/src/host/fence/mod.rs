@@ -5,6 +5,8 @@ mod command;
 #[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
+mod method;
+#[cfg(not(madsim))]
 mod node_fencer;
 #[cfg(not(madsim))]
 mod same_host;
@@ -15,9 +17,11 @@ pub(crate) use crate::host::process::{Process, Signal};
 #[cfg(not(madsim))]
 pub use crate::host::process::{boot_id, machine_id, process_start};
 #[cfg(not(madsim))]
-pub use command::CommandFencer;
+pub use history::{
+    CommandProof, FENCE_TROUBLE, FenceFailure, FenceLog, FenceMeans, FenceRecord, ProcessEnd,
+};
 #[cfg(not(madsim))]
-pub use history::{CommandProof, FenceFailure, FenceLog, FenceMeans, FenceRecord, ProcessEnd};
+pub use method::FenceContext;
 #[cfg(not(madsim))]
 pub use node_fencer::NodeFencer;
 #[cfg(not(madsim))]

@@ -1,23 +1,30 @@
-//! The fencer of one node. It uses the fencer of its host, the site's commands, or one after the other.
+//! The fencer of one node. It uses the fencer of its host, the configured methods, or one after the other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeLife};
 use holdfast_cluster::ports::{Clock, FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
+use tokio::time::sleep;
 
-use super::command::CommandFencer;
 use super::history::FenceLog;
+use super::method::{self, FenceContext, MethodFencer};
 use super::same_host::SameHostFencer;
-use crate::config::FenceUse;
+use crate::config::{FenceSettings, FenceUse};
+
+/// How often the fence methods are checked while they work.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often they are checked while one of them does not.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The fencer port of a real node.
 pub struct NodeFencer {
     same_host: SameHostFencer,
     common: Way,
-    /// Volumes with a fence command of their own.
+    /// Volumes with a fence method of their own.
     apart: BTreeMap<VolumeId, Way>,
     /// All volumes that this node knows.
     volumes: BTreeSet<VolumeId>,
@@ -27,37 +34,55 @@ pub struct NodeFencer {
 
 /// How nodes are cut off from a volume.
 struct Way {
-    command: Option<CommandFencer>,
+    method: Option<Arc<dyn MethodFencer>>,
     used: FenceUse,
 }
 
 impl NodeFencer {
-    /// Creates a fencer. Without a command, it can fence only nodes of this host.
+    /// Creates the fencer of a node that has these volumes. Without a method, it can fence only nodes of this host.
     pub fn new(
-        same_host: SameHostFencer,
-        command: Option<CommandFencer>,
-        used: FenceUse,
-        clock: Arc<dyn Clock>,
-        log: Arc<FenceLog>,
+        settings: &FenceSettings,
+        volumes: BTreeSet<VolumeId>,
+        context: FenceContext,
     ) -> NodeFencer {
-        let common = Way { command, used };
-        let (apart, volumes) = (BTreeMap::new(), BTreeSet::new());
+        let build =
+            |method, volume| method::build(method, FenceContext { volume, ..context.clone() });
+        let method = settings.method.as_ref().map(|method| build(method, None));
+        let common = Way { method, used: settings.used };
+        let apart = settings.apart.iter().map(|(volume, own)| {
+            (*volume, Way { method: Some(build(&own.method, Some(*volume))), used: own.used })
+        });
+        let apart = apart.collect();
+        let FenceContext { process, clock, log, .. } = context;
+        let same_host = SameHostFencer::new(process.boot_id, clock.clone(), log.clone());
         NodeFencer { same_host, common, apart, volumes, clock, log }
     }
 
-    /// Sets the volumes of the cluster. Those in `apart` have a fence command of their own.
-    pub fn with_volumes(
-        self,
-        volumes: BTreeSet<VolumeId>,
-        apart: impl IntoIterator<Item = (VolumeId, CommandFencer, FenceUse)>,
-    ) -> NodeFencer {
-        let way = |(volume, command, used): (VolumeId, CommandFencer, FenceUse)| {
-            (volume, Way { command: Some(command.of_volume(volume)), used })
-        };
-        NodeFencer { volumes, apart: apart.into_iter().map(way).collect(), ..self }
+    /// Why methods could not fence a node now, with the remedies. Empty if all of them could.
+    pub async fn check(&self) -> Vec<String> {
+        let apart = self.apart.iter().map(|(volume, way)| (format!("volume {}: ", volume.0), way));
+        let mut problems = Vec::new();
+        for (prefix, way) in std::iter::once((String::new(), &self.common)).chain(apart) {
+            if let Some(method) = &way.method
+                && let Err(problem) = method.check().await
+            {
+                problems.push(prefix + &problem);
+            }
+        }
+        problems
     }
 
-    /// The volume and its method, if `volumes` is one volume with a command of its own. Such a
+    /// Checks the methods at intervals, and keeps the result in the fence log for the status. Never returns.
+    pub async fn keep_checking(self: Arc<Self>) {
+        loop {
+            let problems = self.check().await;
+            let interval = if problems.is_empty() { CHECK_INTERVAL } else { RECHECK_INTERVAL };
+            self.log.set_problems(problems);
+            sleep(interval).await;
+        }
+    }
+
+    /// The volume and its method, if `volumes` is one volume with a method of its own. Such a
     /// volume is fenced alone.
     fn own(&self, volumes: &[VolumeId]) -> Option<(VolumeId, &Way)> {
         let [volume] = volumes else { return None };
@@ -80,7 +105,7 @@ impl NodeFencer {
                 false => proof,
             });
         }
-        let Some(command) = &way.command else {
+        let Some(method) = &way.method else {
             return self.same_host.fence(life, identity).await;
         };
         if way.used == FenceUse::Process && !demands_command(identity, volumes) {
@@ -94,7 +119,7 @@ impl NodeFencer {
                 ),
             }
         }
-        command.fence(life, identity).await?;
+        method.fence(life, identity).await?;
         Ok(FenceProof::Command { exit_status: 0 })
     }
 }
@@ -137,7 +162,7 @@ impl Fencer for NodeFencer {
         let kills = way.used == FenceUse::Process
             && !demands_command(identity, volumes)
             && self.same_host.can_tell(identity);
-        way.command.is_some() && !kills && !self.same_host.has_rebooted_since(identity)
+        way.method.is_some() && !kills && !self.same_host.has_rebooted_since(identity)
     }
 
     async fn fence(

@@ -17,27 +17,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use holdfast_cluster::command::{NodeIdentity, NodeLife};
-use holdfast_cluster::ports::{Clock, FenceError};
-use holdfast_proto::types::{Guid, NodeId, VolumeId};
+use holdfast_cluster::ports::FenceError;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::history::{CommandProof, FenceLog, FenceMeans, FenceRecord};
+use super::history::{CommandProof, FenceMeans, FenceRecord};
+use super::method::{FenceContext, MethodFencer};
 use crate::config::FenceCommand;
-use crate::host::folder::LifeStamp;
 use run::{CommandEnd, run};
 
 /// Runs the site's fence command.
 pub struct CommandFencer {
     command: FenceCommand,
-    /// The only volume that the command concerns. `None`: all volumes without a command of their own.
-    volume: Option<VolumeId>,
-    own: NodeId,
-    process: LifeStamp,
-    cluster: Guid,
-    clock: Arc<dyn Clock>,
-    log: Arc<FenceLog>,
+    context: FenceContext,
     known: Mutex<BTreeMap<NodeLife, Arc<Known>>>,
 }
 
@@ -48,42 +42,26 @@ struct Known {
     attempts: AtomicU32,
 }
 
-impl CommandFencer {
-    /// Creates a fencer for the node `own` of this cluster, in this `process`.
-    pub fn new(
-        command: FenceCommand,
-        own: NodeId,
-        process: LifeStamp,
-        cluster: Guid,
-        clock: Arc<dyn Clock>,
-        log: Arc<FenceLog>,
-    ) -> CommandFencer {
-        let (volume, known) = (None, Mutex::default());
-        CommandFencer { command, volume, own, process, cluster, clock, log, known }
-    }
-
-    /// Limits the fencer to one volume.
-    pub fn of_volume(self, volume: VolumeId) -> CommandFencer {
-        CommandFencer { volume: Some(volume), ..self }
-    }
-
-    /// Runs the command, unless there is a proof already. Succeeds if it is proved that the incarnation is cut off.
-    ///
-    /// # Errors
-    /// The command did not prove it. The caller may try again.
-    pub async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError> {
-        if self.is_this_process(identity) {
+#[async_trait]
+impl MethodFencer for CommandFencer {
+    /// Runs the command, unless there is a proof already.
+    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError> {
+        if self.context.is_this_process(identity) {
             return Err(FenceError::NoProof(life, "a node does not fence itself".to_owned()));
         }
         let known = self.known(life);
         known.proof.get_or_try_init(|| self.try_once(life, identity, &known)).await.copied()
     }
 
-    /// True if the identity is that of this process. An earlier incarnation of this node may be
-    /// fenced by this process.
-    fn is_this_process(&self, identity: &NodeIdentity) -> bool {
-        let own = (&self.process.boot_id, self.process.pid, self.process.process_start);
-        (&identity.boot_id, identity.pid, identity.process_start) == own
+    /// The command has no dry run. Only the program itself can be examined.
+    async fn check(&self) -> Result<(), String> {
+        self.command.check_program()
+    }
+}
+
+impl CommandFencer {
+    pub fn new(command: FenceCommand, context: FenceContext) -> CommandFencer {
+        CommandFencer { command, context, known: Mutex::default() }
     }
 
     fn known(&self, life: NodeLife) -> Arc<Known> {
@@ -100,18 +78,18 @@ impl CommandFencer {
         known: &Known,
     ) -> Result<(), FenceError> {
         let attempt = known.attempts.fetch_add(1, Ordering::Relaxed) + 1;
-        let started = self.clock.wall();
+        let started = self.context.clock.wall();
         let environment = self.environment(life, identity, attempt);
         tracing::warn!(
             node = life.node.0,
             incarnation = life.incarnation.0,
             program = %self.command.program.display(),
-            volume = self.volume.map(|volume| volume.0),
+            volume = self.context.volume.map(|volume| volume.0),
             attempt,
             "running the fence command"
         );
         let (end, output) = run(&self.command, &environment).await;
-        let ended = self.clock.wall();
+        let ended = self.context.clock.wall();
         tracing::warn!(
             node = life.node.0,
             incarnation = life.incarnation.0,
@@ -126,9 +104,9 @@ impl CommandFencer {
             return Err(FenceError::NoProof(life, format!("{program}: {end}; it said: {output}")));
         }
         let program = self.command.program.to_string_lossy().into_owned();
-        let volume = self.volume;
+        let volume = self.context.volume;
         let proof = CommandProof { program, volume, started, ended, exit_status: 0, attempt };
-        self.log.add(FenceRecord {
+        self.context.log.add(FenceRecord {
             life,
             pid: identity.pid,
             asked: started,
@@ -145,7 +123,7 @@ impl CommandFencer {
         attempt: u32,
     ) -> Vec<(&'static str, String)> {
         let mut told = vec![
-            ("HOLDFAST_CLUSTER_ID", self.cluster.to_string()),
+            ("HOLDFAST_CLUSTER_ID", self.context.cluster.to_string()),
             ("HOLDFAST_NODE", life.node.0.to_string()),
             ("HOLDFAST_NODE_NAME", identity.name.clone()),
             ("HOLDFAST_INCARNATION", life.incarnation.0.to_string()),
@@ -154,11 +132,11 @@ impl CommandFencer {
             ("HOLDFAST_BOOT_ID", identity.boot_id.clone()),
             ("HOLDFAST_PID", identity.pid.to_string()),
             ("HOLDFAST_PROCESS_START", identity.process_start.to_string()),
-            ("HOLDFAST_FENCED_BY", self.own.0.to_string()),
+            ("HOLDFAST_FENCED_BY", self.context.own.0.to_string()),
             ("HOLDFAST_ATTEMPT", attempt.to_string()),
             ("HOLDFAST_TIMEOUT_SECONDS", self.timeout().as_secs().to_string()),
         ];
-        told.extend(self.volume.map(|volume| ("HOLDFAST_VOLUME", volume.0.to_string())));
+        told.extend(self.context.volume.map(|volume| ("HOLDFAST_VOLUME", volume.0.to_string())));
         told
     }
 

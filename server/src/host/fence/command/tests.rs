@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::command::FenceProof;
 use holdfast_cluster::ports::Fencer;
-use holdfast_proto::types::Incarnation;
+use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
 
 use super::run::OUTPUT_MAX;
 use super::*;
-use crate::config::FenceUse;
+use crate::config::{FenceMethod, FenceSettings, FenceUse, VolumeFence};
 use crate::host::clock::HostClock;
-use crate::host::fence::same_host::SameHostFencer;
-use crate::host::fence::{FenceFailure, NodeFencer, boot_id, machine_id, process_start};
+use crate::host::fence::{FenceFailure, FenceLog, NodeFencer, boot_id, machine_id, process_start};
 use crate::host::folder::LifeStamp;
 use tempfile::TempDir;
 
@@ -28,13 +27,21 @@ fn script(text: &str, file: &Path) -> FenceCommand {
     }
 }
 
+fn context() -> FenceContext {
+    FenceContext {
+        own: NodeId(1),
+        process: LifeStamp::of_this_process().unwrap(),
+        cluster: Guid([5; 16]),
+        volume: None,
+        clock: Arc::new(HostClock),
+        log: Arc::default(),
+    }
+}
+
 fn fencer_of(command: FenceCommand) -> (CommandFencer, Arc<FenceLog>) {
-    let log = Arc::<FenceLog>::default();
-    let clock = Arc::new(HostClock);
-    let stamp = LifeStamp::of_this_process().unwrap();
-    let cluster = Guid([5; 16]);
-    let fencer = CommandFencer::new(command, NodeId(1), stamp, cluster, clock, Arc::clone(&log));
-    (fencer, log)
+    let context = context();
+    let log = Arc::clone(&context.log);
+    (CommandFencer::new(command, context), log)
 }
 
 fn identity() -> NodeIdentity {
@@ -183,16 +190,33 @@ async fn long_output_of_a_fence_command_is_cut() {
 }
 
 fn chosen(used: FenceUse, command: Option<FenceCommand>) -> (NodeFencer, Arc<FenceLog>) {
-    let (fencer, log) = match command {
-        Some(command) => {
-            let (fencer, log) = fencer_of(command);
-            (Some(fencer), log)
-        }
-        None => (None, Arc::default()),
-    };
-    let clock = Arc::new(HostClock);
-    let here = SameHostFencer::new(boot_id().unwrap(), clock.clone(), Arc::clone(&log));
-    (NodeFencer::new(here, fencer, used, clock, Arc::clone(&log)), log)
+    let method = command.map(FenceMethod::Command);
+    node_fencer(&FenceSettings { method, used, ..FenceSettings::default() })
+}
+
+/// The fencer of a node with the volumes 1 to 3.
+fn node_fencer(settings: &FenceSettings) -> (NodeFencer, Arc<FenceLog>) {
+    let context = context();
+    let log = Arc::clone(&context.log);
+    (NodeFencer::new(settings, [1, 2, 3].map(VolumeId).into(), context), log)
+}
+
+#[tokio::test]
+async fn a_fence_program_that_has_vanished_is_reported_before_it_is_needed() {
+    let (fencer, _) = chosen(FenceUse::Command, Some(script("exit 1", Path::new("/"))));
+    assert_eq!(fencer.check().await, [""; 0]);
+    let vanished =
+        FenceCommand { program: "/nowhere/cut-off".into(), ..script("", Path::new("/")) };
+    let own = VolumeFence { method: FenceMethod::Command(vanished), used: FenceUse::Command };
+    let apart = [(VolumeId(2), own)].into();
+    let (fencer, log) = node_fencer(&FenceSettings { apart, ..FenceSettings::default() });
+    let checking = tokio::spawn(Arc::new(fencer).keep_checking());
+    while log.troubles().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    checking.abort();
+    let troubles = log.troubles();
+    assert!(troubles[0].starts_with("fence: volume 2: /nowhere/cut-off: "), "{troubles:?}");
 }
 
 #[tokio::test]
@@ -275,19 +299,14 @@ async fn each_volume_is_fenced_by_its_own_command() {
     let scratch = TempDir::new().unwrap();
     let file = scratch.path().join("volumes");
     let told = |exit| script(&format!("echo \"<$HOLDFAST_VOLUME>\" >>\"$0\"; exit {exit}"), &file);
-    let ([one, two, three], log) = ([1, 2, 3].map(VolumeId), Arc::<FenceLog>::default());
-    let fencer = |exit| {
-        let (clock, stamp) = (Arc::new(HostClock), LifeStamp::of_this_process().unwrap());
-        let log = Arc::clone(&log);
-        CommandFencer::new(told(exit), NodeId(1), stamp, Guid([5; 16]), clock, log)
-    };
-    let clock = Arc::new(HostClock);
-    let here = SameHostFencer::new(boot_id().unwrap(), clock.clone(), Arc::clone(&log));
-    let chosen = NodeFencer::new(here, Some(fencer(0)), FenceUse::Process, clock, log.clone())
-        .with_volumes(
-            [one, two, three].into(),
-            [(two, fencer(1), FenceUse::Command), (three, fencer(0), FenceUse::Command)],
-        );
+    let [one, two, three] = [1, 2, 3].map(VolumeId);
+    let own =
+        |exit| VolumeFence { method: FenceMethod::Command(told(exit)), used: FenceUse::Command };
+    let (chosen, log) = node_fencer(&FenceSettings {
+        method: Some(FenceMethod::Command(told(0))),
+        apart: [(two, own(1)), (three, own(0))].into(),
+        ..FenceSettings::default()
+    });
 
     assert_eq!(chosen.groups(&[one, two].into()), [vec![two], vec![one]]);
     assert_eq!(chosen.groups(&[three].into()), [vec![three]]);

@@ -1,0 +1,143 @@
+//! A program of the site in the fence settings, and the checks that make it trustworthy.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::TIMEOUT_DEFAULT;
+use crate::config::quoted;
+use crate::config::reader::Section;
+
+/// A program of the site that cuts a node off.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FenceCommand {
+    /// Absolute path. The program is run without a shell.
+    pub program: PathBuf,
+    pub arguments: Vec<String>,
+    /// After this time the program is killed, and has proved nothing.
+    pub timeout: Duration,
+}
+
+impl FenceCommand {
+    /// A command with the default timeout: the program, then its arguments.
+    ///
+    /// # Errors
+    /// What is wrong with the words or the program, and what would be right.
+    pub fn of_words(mut words: Vec<String>) -> Result<FenceCommand, String> {
+        if words.is_empty() {
+            return Err("the list is empty; name a program and its arguments: \
+                        [\"/usr/local/sbin/cut-off\", \"now\"]"
+                .to_owned());
+        }
+        let program = PathBuf::from(words.remove(0));
+        check_program(&program)?;
+        Ok(FenceCommand { program, arguments: words, timeout: TIMEOUT_DEFAULT })
+    }
+
+    /// Checks again that the program exists, and that no other user can replace it.
+    ///
+    /// # Errors
+    /// What is wrong with the program, and what would be right.
+    pub fn check_program(&self) -> Result<(), String> {
+        check_program(&self.program)
+    }
+
+    /// Reads the command in the setting `key`.
+    pub(super) fn read(
+        section: &Section<'_>,
+        key: &'static str,
+        timeout: Duration,
+    ) -> Option<Self> {
+        let command = section.optional(key, |value| value.words().and_then(Self::of_words))?;
+        Some(FenceCommand { timeout, ..command })
+    }
+
+    /// The line of the setting `key`.
+    pub(super) fn to_toml(&self, key: &str) -> String {
+        let mut words = vec![quoted(&self.program.to_string_lossy())];
+        words.extend(self.arguments.iter().map(|argument| quoted(argument)));
+        format!("{key} = [{}]\n", words.join(", "))
+    }
+}
+
+/// Checks a fence program. A node runs it with its own rights and trusts its result. The program
+/// must therefore exist, and no other user may be able to replace it.
+pub(super) fn check_program(program: &Path) -> Result<(), String> {
+    let shown = program.display();
+    if !program.is_absolute() {
+        return Err(format!(
+            "\"{shown}\" is not an absolute path such as /usr/local/sbin/cut-off; no search path \
+             and no shell is used"
+        ));
+    }
+    let wrong = |error| format!("{shown}: {error}; name a program that is on this host");
+    let real = fs::canonicalize(program).map_err(wrong)?;
+    let found = fs::metadata(&real).map_err(wrong)?;
+    if !found.is_file() {
+        return Err(format!("{shown} is not a file; name a program"));
+    }
+    if found.mode() & 0o111 == 0 {
+        return Err(format!("{shown} is not executable: chmod 0755 {shown}"));
+    }
+    if found.mode() & 0o022 != 0 {
+        return Err(format!(
+            "{shown} may be written by others than its owner, who could then have anything run by \
+             this node: chmod go-w {shown}"
+        ));
+    }
+    let own = rustix::process::geteuid().as_raw();
+    if found.uid() != 0 && found.uid() != own && own != 0 {
+        return Err(format!(
+            "{shown} belongs to user id {}; it must be root's, or belong to the user who runs this \
+             node ({own})",
+            found.uid()
+        ));
+    }
+    // A user who may write in a folder above the program could replace it. Group-writable folders
+    // are accepted, because some distributions ship /usr/local like that.
+    let above = program.ancestors().skip(1).chain(real.ancestors().skip(1));
+    for folder in above {
+        let mode = fs::metadata(folder).map_err(wrong)?.mode();
+        if mode & 0o002 != 0 && mode & 0o1000 == 0 {
+            return Err(format!(
+                "{shown}: everybody may write in {}, and put another program there: chmod o-w {}",
+                folder.display(),
+                folder.display()
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_fence_command_that_others_can_change_is_refused() {
+        let folder = std::env::temp_dir().join(format!("holdfast-fence-{}", std::process::id()));
+        fs::create_dir(&folder).unwrap();
+        let program = folder.join("cut-off");
+        fs::write(&program, "#!/bin/sh\n").unwrap();
+        let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
+        let check = || check_program(&program);
+
+        mode(&program, 0o755).unwrap();
+        let good = check();
+        mode(&program, 0o775).unwrap();
+        let group = check();
+        mode(&program, 0o755).unwrap();
+        mode(&folder, 0o777).unwrap();
+        let anybody = check();
+        mode(&folder, 0o1777).unwrap();
+        let sticky = check();
+        fs::remove_dir_all(&folder).unwrap();
+
+        assert_eq!((good, sticky), (Ok(()), Ok(())));
+        assert!(group.unwrap_err().contains("chmod go-w"));
+        assert!(anybody.unwrap_err().contains("chmod o-w"));
+    }
+}

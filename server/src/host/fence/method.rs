@@ -1,0 +1,53 @@
+//! What all fence methods have in common, and the choice between them.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::ports::{Clock, FenceError};
+use holdfast_proto::types::{Guid, NodeId, VolumeId};
+
+use super::command::CommandFencer;
+use super::history::FenceLog;
+use crate::config::FenceMethod;
+use crate::host::folder::LifeStamp;
+
+/// Carries out one [`FenceMethod`].
+#[async_trait]
+pub trait MethodFencer: Send + Sync {
+    /// Succeeds only if the incarnation can no longer write to the storage. Several nodes may call this for the same
+    /// incarnation, at the same time and repeatedly.
+    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError>;
+
+    /// Tests whether [`MethodFencer::fence`] could work now, without fencing anything. Ends within the method's timeout.
+    ///
+    /// # Errors
+    /// The cause and its remedy.
+    async fn check(&self) -> Result<(), String>;
+}
+
+/// The node for which a method fences.
+#[derive(Clone)]
+pub struct FenceContext {
+    pub own: NodeId,
+    pub process: LifeStamp,
+    pub cluster: Guid,
+    /// The only volume that the method concerns. `None`: all volumes without a method of their own.
+    pub volume: Option<VolumeId>,
+    pub clock: Arc<dyn Clock>,
+    pub log: Arc<FenceLog>,
+}
+
+impl FenceContext {
+    /// True if the identity is that of this process, and not of an earlier incarnation of this node.
+    pub(super) fn is_this_process(&self, identity: &NodeIdentity) -> bool {
+        let own = (&self.process.boot_id, self.process.pid, self.process.process_start);
+        (&identity.boot_id, identity.pid, identity.process_start) == own
+    }
+}
+
+pub(super) fn build(method: &FenceMethod, context: FenceContext) -> Arc<dyn MethodFencer> {
+    match method {
+        FenceMethod::Command(command) => Arc::new(CommandFencer::new(command.clone(), context)),
+    }
+}
