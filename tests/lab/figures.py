@@ -1,0 +1,209 @@
+"""Measures failover on CephFS: three hosts (cephfs_lab.py) go through every fault, without an administrator.
+
+A client writes through a persistent handle, and gives a silent connection up after 2 s. The exit status is 1 if a
+handle or an acknowledged write is lost, if a write arrives late, if a host does not serve again, if a stall gets a node
+fenced, or if `holdfast verify` finds a wrong answer. Times are printed, but not judged. Takes root.
+"""
+
+import argparse
+import dataclasses
+import math
+import pathlib
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+
+from cephfs_lab import open_lab
+from devcluster import binary
+from first_day import said
+from hosts import until
+from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
+
+# Generous, because a host that fails repeatedly is let back in later each time.
+RETURN_LIMIT = 300
+NETWORK_OUTAGE_SECONDS = 6
+
+
+@dataclasses.dataclass
+class HostFault:
+    """`begin` and `end` get the lab and a host. Without an `end`, the host is able to serve again at once."""
+
+    begin: Callable
+    end: Callable | None = None
+
+
+HOST_FAULTS = {
+    "process-killed": HostFault(lambda _, host: host.service.signal(signal.SIGKILL)),
+    "power-loss": HostFault(lambda _, host: host.power_off(), lambda lab, host: lab.boot(host)),
+    "freeze": HostFault(lambda _, host: host.freeze(), lambda _, host: host.thaw()),
+    "cut-from-peers": HostFault(lambda _, host: host.cut_from_peers(), lambda _, host: host.reconnect_to_peers()),
+    "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
+}
+STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
+EXPERIMENTS = [*HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify"]
+
+
+@dataclasses.dataclass
+class Result:
+    name: str
+    figures: str
+    has_passed: bool
+
+
+def percentile(values, percent):
+    """By nearest rank: p99 of fewer than 100 values is their maximum."""
+    return sorted(values)[math.ceil(len(values) * percent / 100) - 1]
+
+
+def describe_damage(damage, writers):
+    text = f"lost handles {damage.lost_handles}, lost writes {damage.lost_writes}, late writes {damage.late_writes}"
+    statuses = sorted(set().union(*(writer.error_statuses for writer in writers)))
+    return text + "".join(f", a request failed with {status:#010x}" for status in statuses)
+
+
+def addresses_from(lab, host):
+    return [host.address, *(other.address for other in lab.hosts if other is not host)]
+
+
+def fail_host(lab, fault, host, file_name):
+    """One round. Returns the finished writer, and the seconds from the host's being able to serve until it serves."""
+    writer = Writer(file_name, addresses_from(lab, host))
+    writer.start()
+    writer.await_writes()
+    fault.begin(lab, host)
+    able_since = time.monotonic()
+    writer.await_failover()
+    if fault.end:
+        able_since = time.monotonic()
+        fault.end(lab, host)
+    # Idle from now on, so that the file stays small. Its content is checked after the host has had its chance to write.
+    writer.finish()
+    until(f"{host.name} serves again", lambda: serves(host.address), RETURN_LIMIT)
+    return writer, time.monotonic() - able_since
+
+
+def measure_host_fault(lab, name, rounds):
+    writers = []
+    return_times = []
+    damage = Damage()
+    for number in range(rounds):
+        # Short runs, too, hit every host.
+        host = lab.hosts[(EXPERIMENTS.index(name) + number) % len(lab.hosts)]
+        writer, return_time = fail_host(lab, HOST_FAULTS[name], host, f"{name}-{number}")
+        lab.await_health()
+        # The host has mounted anew, so that no cache hides what the storage has.
+        damage += writer.find_damage(host.address)
+        writers.append(writer)
+        return_times.append(return_time)
+        said(f"{name}, {host.name}: blackout {writer.longest_wait:.2f} s, serves again after {return_time:.1f} s")
+    blackouts = [writer.longest_wait for writer in writers]
+    figures = (
+        f"{rounds} rounds, blackout p50 {percentile(blackouts, 50):.2f} s, p99 {percentile(blackouts, 99):.2f} s; "
+        f"serves again p50 {percentile(return_times, 50):.1f} s, max {max(return_times):.1f} s; "
+        f"{describe_damage(damage, writers)}"
+    )
+    return Result(name, figures, damage == Damage())
+
+
+def measure_outage(lab, name, seconds, begin, end):
+    """An outage that hits all hosts alike, while clients of all nodes write and lock one file."""
+    blocklist = lab.ceph.blocklist()
+    incarnations = lab.incarnations()
+    file_name = f"{name}-{seconds}"
+    writers = [LockingWriter(file_name, addresses_from(lab, host), index) for index, host in enumerate(lab.hosts)]
+    for writer in writers:
+        writer.start()
+        writer.await_writes()
+    begin()
+    time.sleep(seconds)
+    end()
+    for writer in writers:
+        writer.await_writes()
+    for writer in writers:
+        writer.finish()
+    lab.await_health()
+    damage = sum((writer.find_damage(lab.hosts[0].address) for writer in writers), Damage())
+    evicted = len(lab.ceph.blocklist() - blocklist)
+    restarted = len(lab.incarnations() - incarnations)
+    figures = (
+        f"evicted mounts {evicted}, restarted nodes {restarted}; "
+        f"longest wait {max(writer.longest_wait for writer in writers):.1f} s; {describe_damage(damage, writers)}"
+    )
+    return Result(f"{name} {seconds} s", figures, damage == Damage() and not evicted and not restarted)
+
+
+def measure_stall(lab, name, seconds):
+    def send(number):
+        return lambda: lab.ceph.host.signal_program(STALLED_DAEMONS[name], number)
+
+    return measure_outage(lab, name, seconds, send(signal.SIGSTOP), send(signal.SIGCONT))
+
+
+def measure_network_outage(lab):
+    def set_links(state):
+        for host in lab.hosts:
+            host.set_link(state)
+
+    return measure_outage(
+        lab, "network-outage", NETWORK_OUTAGE_SECONDS, lambda: set_links("down"), lambda: set_links("up")
+    )
+
+
+def verify(lab, seconds):
+    servers = ",".join(host.address for host in lab.hosts)
+    command = [binary(), "verify", f"//{servers}/{SHARE}", "--user", USER, "--seconds", str(seconds)]
+    done = subprocess.run(command, input=f"{PASSWORD}\n", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    if done.returncode != 0:
+        print(done.stdout)
+    return Result("verify", done.stdout.strip().splitlines()[-1], done.returncode == 0)
+
+
+def run_experiment(lab, name, arguments):
+    if name in HOST_FAULTS:
+        yield measure_host_fault(lab, name, arguments.rounds)
+    elif name in STALLED_DAEMONS:
+        yield from (measure_stall(lab, name, seconds) for seconds in arguments.stall_seconds)
+    elif name == "network-outage":
+        yield measure_network_outage(lab)
+    else:
+        yield verify(lab, arguments.verify_seconds)
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--short", action="store_true", help="defaults of 1 round, stalls of 8 s and 10 s of verify")
+    parser.add_argument(
+        "--only", nargs="+", choices=EXPERIMENTS, default=EXPERIMENTS, metavar="NAME", help="%(choices)s"
+    )
+    parser.add_argument("--rounds", type=int, default=25, metavar="N", help="of each fault of a host (default: 25)")
+    parser.add_argument("--stall-seconds", type=int, nargs="+", default=[8, 30, 120], help="default: 8 30 120")
+    parser.add_argument("--verify-seconds", type=int, default=1200, help="default: 1200")
+    parser.add_argument("--logs", type=pathlib.Path, metavar="DIR", help="keep the logs of all hosts there")
+    if parser.parse_args().short:
+        parser.set_defaults(rounds=1, stall_seconds=[8], verify_seconds=10)
+    arguments = parser.parse_args()
+    if min(arguments.rounds, arguments.verify_seconds, *arguments.stall_seconds) < 1:
+        parser.error("rounds and seconds must be at least 1")
+    return arguments
+
+
+def main():
+    arguments = parse_arguments()
+    results = []
+    with open_lab(arguments.logs) as lab:
+        for name in arguments.only:
+            for result in run_experiment(lab, name, arguments):
+                said(f"{result.name}: {result.figures}")
+                results.append(result)
+        print()
+        for result in results:
+            print(f"{'ok  ' if result.has_passed else 'FAIL'}  {result.name:<20}  {result.figures}")
+        if not all(result.has_passed for result in results):
+            raise AssertionError("not every experiment has passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
