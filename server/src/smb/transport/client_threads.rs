@@ -13,8 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::warn;
 
-/// Limit for the threads of storage calls. It is never reached: each volume limits its own calls.
-const STORAGE_CALLS_MAX: usize = 1 << 14;
+use crate::vfs::local::{BLOCKING_THREADS_MAX, mark_connection_thread};
 
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.
@@ -54,8 +53,9 @@ where
 {
     let start = || {
         let mut threads = Builder::new_multi_thread();
-        let threads = threads.enable_all().thread_name("transfers");
-        let started = threads.max_blocking_threads(STORAGE_CALLS_MAX).build();
+        let threads =
+            threads.enable_all().thread_name("transfers").on_thread_start(mark_connection_thread);
+        let started = threads.max_blocking_threads(BLOCKING_THREADS_MAX).build();
         started.inspect_err(|error| warn!(%error, "cannot start threads for transfers")).ok()
     };
     match TRANSFERS.get_or_init(start) {
@@ -73,12 +73,13 @@ impl ClientThread {
     fn start() -> io::Result<ClientThread> {
         let runtime = Builder::new_current_thread()
             .enable_all()
-            .max_blocking_threads(STORAGE_CALLS_MAX)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
             .build()?;
         let handle = runtime.handle().clone();
-        std::thread::Builder::new()
-            .name("clients".to_owned())
-            .spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        std::thread::Builder::new().name("clients".to_owned()).spawn(move || {
+            mark_connection_thread();
+            runtime.block_on(std::future::pending::<()>());
+        })?;
         Ok(ClientThread { runtime: handle, connections: AtomicUsize::new(0) })
     }
 }

@@ -1,12 +1,13 @@
 //! An open file or directory.
 //!
-//! Reads are tried without blocking first, which succeeds if the page cache has the data. What is stored with the file is
-//! read at once if the file system keeps it in memory. Everything else runs on the blocking pool. The descriptor is closed
-//! when the last operation on it has ended.
+//! On a local file system, reads are tried without blocking first, which succeeds if the page cache has the data. What is
+//! stored with the file is read at once if the file system keeps it in memory. Everything else runs on the blocking pool.
+//! The descriptor is closed after the last operation on it has ended ([`super::closing`]).
 
 use std::any::Any;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
@@ -14,16 +15,19 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey};
 use parking_lot::Mutex;
+use rustix::fs::Statx;
 
 use super::append;
 use super::copying;
 use super::errno::on;
+use super::in_memory;
 use super::metadata;
 use super::open_fd::{OpenFd, reopen};
 use super::reparse;
 use super::security;
 use super::sparse;
 use super::sync_group::{Lost, SyncGroup, sync_failed};
+use super::target::Target;
 use super::volume::{Volume, kind_of};
 use super::walk;
 use crate::vfs::unix_rights::UnixRights;
@@ -51,6 +55,9 @@ pub(super) fn open(
         Some(kind) => kind,
         None => return Err(VfsError::NotAFile),
     };
+    if !in_memory::is_attempting() {
+        volume.close_queues.wait_for_room(&statx);
+    }
     let fd = match kind {
         // Links and devices can only be named. Opening a pipe would wait for a process that writes to it.
         kind if kind.is_only_named() => handle,
@@ -59,21 +66,35 @@ pub(super) fn open(
     if kind == FileKind::File {
         volume.avoid_stale_data(fd.as_fd(), &statx).map_err(on("open"))?;
     }
-    Ok(LocalFile::new(volume, fd, place.key, kind, access.write))
+    Ok(LocalFile::new(volume, fd, &statx, place.key, kind, access.write))
 }
 
 impl LocalFile {
     /// Takes over the open descriptor `fd`.
-    pub(super) fn new(
+    pub(super) fn adopt(
         volume: &Arc<Volume>,
         fd: OwnedFd,
+        key: FileKey,
+        kind: FileKind,
+        writable: bool,
+    ) -> VfsResult<LocalFile> {
+        let statx = Target::Open(fd.as_fd()).statx().map_err(on("statx"))?;
+        Ok(LocalFile::new(volume, fd, &statx, key, kind, writable))
+    }
+
+    fn new(
+        volume: &Arc<Volume>,
+        fd: OwnedFd,
+        statx: &Statx,
         key: FileKey,
         kind: FileKind,
         writable: bool,
     ) -> LocalFile {
         LocalFile(Arc::new(OpenFd {
             volume: Arc::clone(volume),
-            fd: Arc::new(fd),
+            is_local: volume.is_local(fd.as_fd(), statx),
+            was_changed: AtomicBool::new(false),
+            fd: volume.close_queues.adopt(fd, statx),
             key,
             kind,
             writable,
@@ -118,21 +139,24 @@ impl LocalFile {
     async fn look<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
-        F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
+        F: Fn(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
         let opened = &self.0;
-        match opened.tells_at_once.get_or_init(|| opened.volume.tells_at_once(opened.fd())) {
-            true => work(&self.0),
-            false => self.run(work).await,
+        let is_in_memory = opened.is_local
+            && *opened.tells_at_once.get_or_init(|| opened.volume.tells_at_once(opened.fd()));
+        if is_in_memory && let Some(result) = in_memory::attempt(|| work(opened)) {
+            return result;
         }
+        self.run(work).await
     }
 
-    /// Runs `work`, which begins by taking the file's lock, on the blocking pool.
+    /// Runs `work`, which takes the file's lock and then changes its data, on the blocking pool.
     async fn run_locking<T, F>(&self, work: F) -> VfsResult<T>
     where
         T: Send + 'static,
         F: Fn(&OpenFd) -> VfsResult<T> + Send + Sync + 'static,
     {
+        self.0.was_changed.store(true, Ordering::Relaxed);
         let opened = Arc::clone(&self.0);
         self.0.volume.pool.run_locking(move || work(&opened)).await
     }
@@ -150,6 +174,7 @@ impl LocalFile {
         T: Send + 'static,
         F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
     {
+        self.0.was_changed.store(true, Ordering::Relaxed);
         self.run(move |opened| {
             let done = work(opened)?;
             Ok((done, opened.volume.mark_to_archive(&opened.target())?))
@@ -464,6 +489,10 @@ impl VfsFile for LocalFile {
 
     async fn is_empty(&self) -> VfsResult<bool> {
         self.must_be(FileKind::Directory)?;
-        self.run(|opened| walk::is_empty(opened.fd())).await
+        self.run(|opened| {
+            opened.volume.close_queues.wait_for_closes(opened.fd())?;
+            walk::is_empty(opened.fd())
+        })
+        .await
     }
 }

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 
 use holdfast_proto::types::FileKey;
+use rustix::fs::Statx;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
+use super::closing::StorageFd;
 use super::errno::on;
 use super::target::Target;
 use super::volume::{BTRFS, EXT4, TMPFS, Volume, XFS, is_one_of};
@@ -31,10 +33,10 @@ const WATCHED: WatchFlags = WatchFlags::CREATE
     .union(WatchFlags::ATTRIB)
     .union(WatchFlags::ONLYDIR);
 
-/// The watched directories of a volume.
+/// The watched directories of a volume. Their mutex is held across storage calls, so only jobs of the pool take it.
 #[derive(Debug, Default)]
 pub(super) struct HostWatches {
-    inotify: Option<OwnedFd>,
+    inotify: Option<StorageFd>,
     /// Watched directories by the kernel's number of the watch.
     dirs: BTreeMap<i32, FileKey>,
 }
@@ -44,16 +46,23 @@ pub(super) fn watch_scope(dir: BorrowedFd<'_>) -> WatchScope {
 }
 
 impl Volume {
+    /// True if the object `fd`, whose stat data is `statx`, is on a disk of this host.
+    pub(super) fn is_local(&self, fd: BorrowedFd<'_>, statx: &Statx) -> bool {
+        let scope = if self.subvolume.has(statx) { self.watch_scope } else { watch_scope(fd) };
+        scope == WatchScope::AllHosts
+    }
+
     /// Begins to watch a directory.
     pub(super) fn watch_host(&self, dir: &DirRef) -> VfsResult<WatchScope> {
         const FAILED: &str = "watch a directory";
-        let opened = self.open_dir(dir)?;
+        let (opened, statx) = self.open_dir_with_stat(dir)?;
         let scope = watch_scope(opened.as_fd());
         let mut watches = self.host_watches.lock();
         let inotify = match watches.inotify.take() {
             Some(inotify) => inotify,
             None => {
-                inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).map_err(on(FAILED))?
+                let inotify = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC);
+                self.close_queues.adopt(inotify.map_err(on(FAILED))?, &statx)
             }
         };
         let watch =

@@ -1,6 +1,7 @@
 //! Work that is tried on the calling thread first, because waking another thread costs more than most look-ups.
 //!
-//! Meanwhile, paths are opened only as far as the kernel has them in memory, and directories are not read. If that is not
+//! Meanwhile, paths are opened only as far as the kernel has them in memory and within one file system. Directories are not
+//! read, nothing is written, and no lock is awaited whose holder may be waiting for the storage. If that is not
 //! enough, the work is done again on a thread that may block.
 
 use std::cell::Cell;
@@ -27,6 +28,10 @@ pub(super) fn attempt<T>(work: impl FnOnce() -> T) -> Option<T> {
     let done = work();
     let missed = ATTEMPT.replace(Attempt::None) == Attempt::Missed;
     (!missed).then_some(done)
+}
+
+pub(super) fn is_attempting() -> bool {
+    ATTEMPT.get() != Attempt::None
 }
 
 /// What `openat2` must not do on this thread at the moment. Another file system may be slow.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use holdfast_proto::types::{FileKey, FoldedName};
 
+use super::closing::is_temporary_name;
 use super::volume::Volume;
 use super::walk::each_name;
 use crate::vfs::name_rules::is_sayable;
@@ -173,7 +174,11 @@ impl Volume {
                 }
             };
             while at < window.names.len() && listing.entries.len() < limit {
-                listing.entries.extend(self.entry(dir, &window.names[at].1)?);
+                let (_, name) = &window.names[at];
+                if is_temporary_name(name) {
+                    self.close_queues.wait_for_closes(dir)?;
+                }
+                listing.entries.extend(self.entry(dir, name)?);
                 at += 1;
             }
             let at_end = at == window.names.len();

@@ -9,6 +9,7 @@
 mod allocation_size;
 mod append;
 mod attribute_cache;
+mod closing;
 mod copying;
 mod create;
 mod directory_lock;
@@ -45,6 +46,7 @@ mod sync_group;
 mod target;
 #[cfg(test)]
 mod tests;
+mod thread_role;
 mod volume;
 mod volume_mark;
 mod walk;
@@ -66,11 +68,12 @@ use errno::on;
 use file::LocalFile;
 use name_cache::Missing;
 use names::OwnedNamed;
-pub use pool::CALLS_MAX;
+pub use pool::{BLOCKING_THREADS_MAX, CALLS_MAX};
 pub use refusal::VolumeRefusal;
 use snapshots::Snapshots;
 use sync_group::{SyncGroup, sync_failed};
 use target::Target;
+pub use thread_role::mark_connection_thread;
 use volume::{View, Volume};
 pub use volume_mark::VolumeMark;
 
@@ -316,8 +319,8 @@ impl Vfs for LocalVolume {
             if let Some(fd) = &fd {
                 volume.profile.avoid_stale_data(fd.as_fd()).map_err(on("open"))?;
             }
-            let opened = fd.map(|fd| LocalFile::new(volume, fd, key, FileKind::File, true));
-            let opened = opened.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
+            let opened = fd.map(|fd| LocalFile::adopt(volume, fd, key, FileKind::File, true));
+            let opened = opened.transpose()?.map(|file| Arc::new(file) as Arc<dyn VfsFile>);
             Ok(NewFile { key, opened })
         })
         .await
@@ -417,15 +420,16 @@ impl Vfs for LocalVolume {
 
     async fn sync_dir(&self, _by: Issuer, dir: &DirRef) -> VfsResult<()> {
         let group = self.syncs_of(dir.key);
-        let opening = dir.place();
-        let open = move |volume: &Arc<Volume>| {
-            let (handle, statx) = volume.open_handle(&opening)?;
+        let volume = Arc::clone(self.volume_of(&dir.path));
+        let place = dir.place();
+        // The directory is opened by the job, so that callers who share another's sync make no call at all.
+        let sync = move || {
+            let (handle, statx) = volume.open_handle(&place)?;
             // A file can have names, too: those of its streams.
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
-            open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))
+            let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))?;
+            rustix::fs::fsync(&fd).map_err(sync_failed)
         };
-        let fd = self.look(&dir.path, open).await?;
-        let sync = move || rustix::fs::fsync(&fd).map_err(sync_failed);
         group.sync(&self.0.names_lost, || self.0.pool.sync(sync)).await
     }
 
@@ -487,7 +491,13 @@ impl Vfs for LocalVolume {
     }
 
     async fn unwatch_host(&self, dir: FileKey) {
-        self.0.unwatch_host(dir);
+        let unwatch = move |volume: &Arc<Volume>| {
+            volume.unwatch_host(dir);
+            Ok(())
+        };
+        if let Err(error) = self.run(unwatch).await {
+            tracing::debug!(%dir, %error, "cannot end the watch of a directory");
+        }
     }
 
     async fn host_changes(&self) -> VfsResult<Vec<HostChange>> {

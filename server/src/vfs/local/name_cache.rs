@@ -18,14 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::{FileKey, FoldedName};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::errno::on;
+use super::in_memory;
 use super::target::Target;
 use super::walk::each_name;
 use crate::vfs::search::Search;
-use crate::vfs::{NameChange, VfsResult};
+use crate::vfs::{NameChange, VfsError, VfsResult};
 
 /// Number of names from which on a directory is not read to confirm that a reserved name is missing. Reading fewer names
 /// takes less than half a millisecond.
@@ -185,6 +186,8 @@ const PENDING_CHANGES_MAX: usize = 1 << 14;
 const PAUSE_FACTOR: u32 = 50;
 /// Longer than the interval at which file systems advance the time of a directory's last change.
 const TICK: Duration = Duration::from_millis(100);
+/// How long a thread that must not block waits for the names of a directory. A search in them takes less.
+const SEARCH_WAIT: Duration = Duration::from_micros(100);
 
 /// The names of one directory, and the changes since they were read.
 #[derive(Debug, Default)]
@@ -229,6 +232,15 @@ impl Directory {
         self.names.lock().as_ref().is_some_and(|names| names.at_rest)
     }
 
+    /// Locks the names. Their holder may be reading the directory, so an [`in_memory::attempt`] gives up instead.
+    fn lock_names(&self) -> VfsResult<MutexGuard<'_, Option<Names>>> {
+        match self.names.try_lock_for(SEARCH_WAIT) {
+            Some(names) => Ok(names),
+            None if in_memory::misses() => Err(VfsError::Unavailable),
+            None => Ok(self.names.lock()),
+        }
+    }
+
     /// Finds the name in `dir`, which is this directory, that a client means by `asked`.
     fn find(
         &self,
@@ -237,7 +249,7 @@ impl Directory {
         missing: Missing,
         pause: Duration,
     ) -> VfsResult<Option<String>> {
-        let mut names = self.names.lock();
+        let mut names = self.lock_names()?;
         let mut current = match names.take() {
             Some(names) => self.brought_up_to_date(dir, names, pause)?,
             None => None,
@@ -276,7 +288,7 @@ impl Directory {
 
     /// True if up-to-date names of `dir`, which is this directory, are cached and none is meant by `asked`.
     fn lacks(&self, dir: BorrowedFd<'_>, asked: &str, pause: Duration) -> VfsResult<bool> {
-        let mut names = self.names.lock();
+        let mut names = self.lock_names()?;
         let Some(known) = names.take() else { return Ok(false) };
         let Some(known) = self.brought_up_to_date(dir, known, pause)? else { return Ok(false) };
         let lacks = !known.ambiguous && known.find(asked).is_none();

@@ -255,7 +255,10 @@ impl Volume {
             }
         };
         let flags = match kind {
-            Some(FileKind::Directory) => AtFlags::REMOVEDIR,
+            Some(FileKind::Directory) => {
+                self.close_queues.wait_for_closes(dir.as_fd())?;
+                AtFlags::REMOVEDIR
+            }
             _ => AtFlags::empty(),
         };
         let last = kind == Some(FileKind::Directory) || is_last_name(dir.as_fd(), &what.name)?;

@@ -2,6 +2,7 @@
 
 use std::io::IoSliceMut;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::closing::StorageFd;
 use super::errno::on;
 use super::in_memory;
 use super::listing::Window;
@@ -25,10 +27,14 @@ use crate::vfs::{FileKind, StreamInfo, VfsError, VfsResult};
 #[derive(Debug)]
 pub(super) struct OpenFd {
     pub(super) volume: Arc<Volume>,
-    pub(super) fd: Arc<OwnedFd>,
+    pub(super) fd: StorageFd,
     pub(super) key: FileKey,
     pub(super) kind: FileKind,
     pub(super) writable: bool,
+    /// The file system is on a disk of this host. Otherwise every call on the descriptor may wait for another host.
+    pub(super) is_local: bool,
+    /// Data was changed through this descriptor.
+    pub(super) was_changed: AtomicBool,
     /// What is stored with the file is in memory. Determined when it is first needed.
     pub(super) tells_at_once: OnceLock<bool>,
     /// Syncs of data alone. Those in `full_syncs` include metadata.
@@ -42,12 +48,13 @@ pub(super) struct OpenFd {
 }
 
 impl Drop for OpenFd {
-    /// The last descriptor of a deleted file frees its space when it is closed, which takes seconds for a very large file. A
-    /// thread that may block then closes it. On NFS, the name is only removed at that time, and the client has to wait for it.
+    /// Saves the hand-over to another thread where `close` cannot block. Closing a changed file may start its writeback, or
+    /// wait while the file system is frozen. Closing a deleted one frees its space, which takes seconds for a large file.
     fn drop(&mut self) {
-        let is_deleted = || rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_nlink == 0);
-        if self.kind == FileKind::File && self.volume.stats_at_once && is_deleted() {
-            self.volume.pool.drop_aside(Arc::clone(&self.fd));
+        let has_name = || rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_nlink > 0);
+        let is_unchanged = !self.was_changed.load(Ordering::Relaxed);
+        if self.is_local && is_unchanged && (self.kind != FileKind::File || has_name()) {
+            self.fd.close_in_place();
         }
     }
 }
@@ -64,8 +71,11 @@ impl OpenFd {
         self.fd.as_fd()
     }
 
-    /// Reads from the page cache. `None` if the disk has to be read.
+    /// Reads from the page cache. `None` if the disk has to be read, or if the file system is not local.
     pub(super) fn read_cached(&self, offset: u64, len: usize) -> Option<VfsResult<Bytes>> {
+        if !self.is_local {
+            return None;
+        }
         let mut buffer = ReadBuffer::new(len);
         let mut into = [IoSliceMut::new(buffer.space())];
         match rustix::io::preadv2(self.fd(), &mut into, offset, ReadWriteFlags::NOWAIT) {

@@ -9,11 +9,15 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
+use super::thread_role;
 use crate::vfs::{LockHolder, LockHolders, VfsError, VfsResult};
+
+/// Limit for the blocking threads of a runtime that calls the storage. Volumes limit their own calls and closes to a few
+/// hundred each, so those that hang leave threads for the others, for logons and for administrators.
+pub const BLOCKING_THREADS_MAX: usize = 1 << 14;
 
 /// The most calls of one volume that run at the same time.
 pub const CALLS_MAX: usize = 256;
@@ -55,19 +59,6 @@ impl Pool {
         // The semaphore is never closed.
         let place = Arc::clone(&self.calls).acquire_owned().await.ok();
         run_at(place, work).await
-    }
-
-    /// Drops `value` on a thread that may block, or here if all of them are busy. Nobody waits for it.
-    pub(super) fn drop_aside<T: Send + 'static>(&self, value: T) {
-        let place = Arc::clone(&self.calls).try_acquire_owned();
-        if let (Ok(place), Ok(runtime)) = (place, Handle::try_current()) {
-            let work = move || {
-                drop(value);
-                Ok(())
-            };
-            // It fails only if the runtime ends, which drops the value, too.
-            runtime.spawn(async move { run_at(Some(place), work).await });
-        }
     }
 
     /// Sets where operations ask for the holder of a file's lock. Only the first call has an effect.
@@ -123,7 +114,7 @@ impl Pool {
 }
 
 /// Runs work on a thread that may block. `place` is held until the work has ended.
-async fn run_at<T, F>(place: Option<OwnedSemaphorePermit>, work: F) -> VfsResult<T>
+pub(super) async fn run_at<T, F>(place: Option<OwnedSemaphorePermit>, work: F) -> VfsResult<T>
 where
     T: Send + 'static,
     F: FnOnce() -> VfsResult<T> + Send + 'static,
@@ -131,7 +122,7 @@ where
     #[cfg_attr(madsim, allow(deprecated))]
     let job = tokio::task::spawn_blocking(move || {
         let _place = place;
-        work()
+        thread_role::run_storage_job(work)
     });
     // The job panicked, or the runtime is shutting down.
     job.await.unwrap_or(Err(VfsError::Unavailable))

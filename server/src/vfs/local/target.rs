@@ -8,6 +8,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags, XattrFlags};
 use rustix::io::Errno;
 
+use super::in_memory;
+use super::thread_role::debug_assert_may_call_storage;
 use super::volume::beneath;
 use crate::vfs::byte_names::{bytes_of, text_of};
 
@@ -30,10 +32,16 @@ fn wanted() -> StatxFlags {
 impl Target<'_> {
     /// `statx` without following a link and without triggering a mount.
     pub(super) fn statx(&self) -> Result<Statx, Errno> {
+        debug_assert_may_call_storage();
         let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
         match self {
             Target::Open(fd) | Target::Handle(fd) => {
                 rustix::fs::statx(fd, c"", flags | AtFlags::EMPTY_PATH, wanted())
+            }
+            // Only `openat2` can refuse to read the directory, or to enter a file system that is mounted at the name.
+            Target::Child(dir, name) if in_memory::is_attempting() => {
+                let handle = beneath(*dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
+                Target::Handle(handle.as_fd()).statx()
             }
             Target::Child(dir, name) => rustix::fs::statx(dir, &*bytes_of(name), flags, wanted()),
         }
@@ -98,6 +106,7 @@ impl Target<'_> {
     }
 
     fn read_attribute(&self, name: &str, into: &mut [u8]) -> Result<usize, Errno> {
+        debug_assert_may_call_storage();
         match self {
             Target::Open(fd) => rustix::fs::fgetxattr(fd, name, into),
             Target::Handle(_) => rustix::fs::getxattr(self.own_path(), name, into),
@@ -141,6 +150,11 @@ impl Target<'_> {
         value: &[u8],
         flags: XattrFlags,
     ) -> Result<(), Errno> {
+        debug_assert_may_call_storage();
+        // A lookup stores the id of a file that has none. That waits while the file system is frozen.
+        if in_memory::misses() {
+            return Err(Errno::CANCELED);
+        }
         match self {
             Target::Open(fd) => rustix::fs::fsetxattr(fd, name, value, flags),
             Target::Handle(_) => rustix::fs::setxattr(self.own_path(), name, value, flags),
@@ -162,6 +176,7 @@ impl Target<'_> {
     }
 
     fn read_attribute_names(&self, into: &mut [u8]) -> Result<usize, Errno> {
+        debug_assert_may_call_storage();
         match self {
             Target::Open(fd) => rustix::fs::flistxattr(fd, into),
             Target::Handle(_) => rustix::fs::listxattr(self.own_path(), into),

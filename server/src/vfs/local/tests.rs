@@ -276,6 +276,12 @@ async fn descriptors_are_closed() {
             .filter_map(|e| leads_here(e).then_some(()))
             .count()
     };
+    // The descriptor through which the file was written is closed by another thread.
+    let begun = tokio::time::Instant::now();
+    while count() > 0 {
+        assert!(begun.elapsed() < Duration::from_secs(30), "the file stays open");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     let open = bench.open(&bench.root.child("a", key)).await;
     assert_eq!(count(), 1);
     drop(open);

@@ -15,6 +15,7 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Statx, XattrFlags};
 use rustix::io::Errno;
 
 use super::attribute_cache::{AttributeCache, tells_changes_apart};
+use super::closing::{CloseQueues, StorageFd};
 use super::create;
 use super::dos_attributes::{DOS_ATTRIBUTE, DosAttributes};
 use super::errno::on;
@@ -35,6 +36,7 @@ use super::security::{Security, has_security};
 use super::sparse;
 use super::sync_group::{Lost, SyncGroup};
 use super::target::Target;
+use super::thread_role::debug_assert_may_call_storage;
 use super::volume_mark::VolumeMark;
 use crate::vfs::byte_names::{bytes_of, text_of};
 use crate::vfs::{
@@ -77,9 +79,9 @@ pub(super) struct Volume {
     pub(super) view: View,
     /// Number of path components that lead to the root of a snapshot; 0 for current files.
     pub(super) snapshot_depth: usize,
-    root: OwnedFd,
+    root: StorageFd,
     pub(super) root_key: FileKey,
-    staging: OwnedFd,
+    staging: StorageFd,
     pub(super) identity: Identity,
     /// The subvolume that contains the root.
     pub(super) subvolume: Subvolume,
@@ -107,6 +109,7 @@ pub(super) struct Volume {
     /// Held while attributes and creation time are read and written back, because they share one value.
     pub(super) dos_attributes: Mutex<()>,
     pub(super) pool: Pool,
+    pub(super) close_queues: CloseQueues,
     /// Names that listings have read ahead.
     pub(super) kept_names: KeptNames,
     /// Cached names of large directories.
@@ -159,11 +162,8 @@ impl Volume {
         let stats_at_once = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS, TMPFS]);
         let changes_exactly = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS]);
         let at_once = changes_exactly && tells_changes_apart(&Target::Open(staging.as_fd()), PROBE);
-        let attributes_room = attributes_room(root.as_fd());
-        let shares_blocks = sparse::shares_blocks(staging.as_fd());
-        let folds_names = folds_names(root.as_fd());
-        let names_later = create::names_later(staging.as_fd());
         let said = std::path::absolute(path).unwrap_or_else(|_| at());
+        let close_queues = CloseQueues::default();
         Ok(Volume {
             id,
             path: text_of(said.as_os_str().as_encoded_bytes()).into_owned(),
@@ -177,17 +177,18 @@ impl Volume {
             kept_attributes: AttributeCache::new(at_once),
             kept_security: AttributeCache::new(at_once),
             kept_rooms: AttributeCache::new(at_once),
-            attributes_room,
-            shares_blocks,
-            root,
+            attributes_room: attributes_room(root.as_fd()),
+            shares_blocks: sparse::shares_blocks(staging.as_fd()),
+            folds_names: folds_names(root.as_fd()),
+            names_later: create::names_later(staging.as_fd()),
+            root: close_queues.adopt(root, &statx),
             root_key: FileKey { volume: id, file: root_id },
-            staging,
+            staging: close_queues.adopt(staging, &statx),
             identity,
             subvolume,
-            folds_names,
-            names_later,
             dos_attributes: Mutex::default(),
             pool: Pool::default(),
+            close_queues,
             kept_names: KeptNames::default(),
             spellings: NameCache::default(),
             host_watches: Mutex::default(),
@@ -434,6 +435,7 @@ pub(super) fn beneath(
 
 /// Repeats a call that was interrupted by a signal, or by a concurrent rename.
 pub(super) fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {
+    debug_assert_may_call_storage();
     let mut again = 0;
     loop {
         match call() {

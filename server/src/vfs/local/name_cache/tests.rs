@@ -183,3 +183,17 @@ fn a_directory_that_has_grown_large_is_not_read_for_a_reserved_name() {
     large.make("Late");
     assert_eq!(large.find("late"), None, "only a read of the directory would find it");
 }
+
+#[test]
+fn an_attempt_does_not_wait_for_a_thread_that_reads_the_directory() {
+    let large = Large::new(Duration::from_secs(3600));
+    for _ in 0..2 {
+        large.find("missing");
+    }
+    let directory = large.spellings.kept.lock().get(FileKey::default()).unwrap();
+    let lacks = || large.spellings.lacks(large.dir.as_fd(), FileKey::default(), "missing");
+    let reading = directory.names.lock();
+    assert_eq!(in_memory::attempt(lacks), None);
+    drop(reading);
+    assert_eq!(in_memory::attempt(lacks), Some(Ok(true)));
+}

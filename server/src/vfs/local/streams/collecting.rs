@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::attribute::{self, StreamContent};
 use super::external::folder_of;
 use crate::vfs::local::LocalVolume;
+use crate::vfs::local::closing::LockedFds;
 use crate::vfs::local::errno::on;
 use crate::vfs::local::metadata::now;
 use crate::vfs::local::open_fd::lock;
@@ -76,14 +77,14 @@ impl LocalVolume {
             return Ok(0);
         }
         let removed = self.run(move |volume| volume.remove_missed(&wanted)).await?;
-        self.run(move |_| end_search(&search)).await?;
+        self.run(move |_| search.0.iter().try_for_each(end_search)).await?;
         Ok(removed)
     }
 }
 
 impl Volume {
     /// Takes the lock for a search. `None` if another node searches, or if the last search was less than `pause` ago.
-    fn begin_search(&self, pause: Duration) -> VfsResult<Option<OwnedFd>> {
+    fn begin_search(&self, pause: Duration) -> VfsResult<Option<LockedFds>> {
         let open = |flags, mode| beneath(self.staging(), SEARCH_FILE, flags | OFlags::RDWR, mode);
         let (search, is_new) = match open(OFlags::CREATE | OFlags::EXCL, FILE_MODE) {
             Err(Errno::EXIST) => (open(OFlags::empty(), Mode::empty()).map_err(on(FAILED))?, false),
@@ -95,7 +96,7 @@ impl Volume {
         }
         let last = last_write(&Target::Open(search.as_fd()).statx().map_err(on(FAILED))?).0;
         let pause = u64::try_from(pause.as_nanos() / 100).unwrap_or(u64::MAX);
-        Ok((is_new || last.saturating_add(pause) <= now().0).then_some(search))
+        Ok((is_new || last.saturating_add(pause) <= now().0).then(|| LockedFds(vec![search])))
     }
 
     /// The owners of streams whose files are not at the recorded path.

@@ -46,9 +46,10 @@ pub(in crate::vfs::local) fn open(
     let (owner, name) = volume.owner_at(place, false)?;
     owner.at(name, place.key)?;
     let Owner { fd, key, kind, .. } = owner;
+    let file = LocalFile::adopt(volume, fd, key, kind, false)?;
     Ok(Arc::new(LocalStream(Arc::new(Opened {
         volume: Arc::clone(volume),
-        file: LocalFile::new(volume, fd, key, kind, false),
+        file,
         key: place.key,
         name: name.to_owned(),
         writable: access.write,
@@ -81,7 +82,7 @@ impl Opened {
         let is_own = owner.owns(pointer)?;
         let writable = self.writable && is_own;
         let fd = self.volume.open_external(owner.fd.as_fd(), pointer, writable)?;
-        let opened = LocalFile::new(&self.volume, fd, self.key, FileKind::File, writable);
+        let opened = LocalFile::adopt(&self.volume, fd, self.key, FileKind::File, writable)?;
         Ok(if is_own { self.apart.get_or_init(|| opened).clone() } else { opened })
     }
 

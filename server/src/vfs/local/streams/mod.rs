@@ -33,6 +33,7 @@ use holdfast_proto::types::{FileKey, fold_char};
 use rustix::fs::{Statx, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
+use super::closing::LockedFds;
 use super::errno::on;
 use super::open_fd::{lock, reopen};
 use super::sync_group::sync_failed;
@@ -71,7 +72,7 @@ impl Volume {
     /// Takes the lock that a node needs to change the streams of a file or directory.
     pub(in crate::vfs::local) fn lock_object(&self, object: &DirRef) -> VfsResult<StorageLock> {
         let Owner { fd, directory_lock, .. } = self.owner(object, true)?;
-        Ok(Box::new((fd, directory_lock)))
+        Ok(Box::new(LockedFds([fd].into_iter().chain(directory_lock).collect())))
     }
 
     /// Opens the file to which streams belong. With `change`, takes its lock, which is released with the descriptor.
