@@ -2,64 +2,62 @@
 //!
 //! A file without a security descriptor is open to everybody, and would stay so if its node failed at that
 //! moment. Files are therefore created without a name, and get one once they are complete. Directories are
-//! created in the staging folder, and so are files where the file system has no nameless ones.
-//!
-//! Remains of interrupted creates are removed when the volume is opened, once they are old: other
-//! nodes may be creating objects there.
+//! created in the node's staging directory ([`super::node_staging`]), and so are files where the file system has no
+//! nameless ones.
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use holdfast_proto::types::FileKey;
-use rustix::fs::{AtFlags, Mode, OFlags};
+use holdfast_proto::types::{FileKey, NodeId};
+use rustix::fs::{AtFlags, Mode, OFlags, Statx};
 use rustix::io::Errno;
 
 use super::errno::on;
-use super::inherited::{NewObject, Origin};
-use super::metadata::now;
+use super::inherited::{NewObject, Origin, ParentDirectory};
 use super::name_cache::Missing;
-use super::names::move_without_replacing;
 use super::security::keep_security;
 use super::target::Target;
-use super::volume::{DIRECTORY_MODE, FILE_MODE, Volume, beneath, kind_of, last_write};
+use super::volume::{DIRECTORY_MODE, FILE_MODE, Volume, beneath};
 use super::walk::each_name;
 use crate::vfs::byte_names::bytes_of;
 use crate::vfs::name_rules::NAMELESS;
 use crate::vfs::{DirRef, FileKind, NewNode, VfsError, VfsResult};
 
-/// Prefix of such objects in the staging folder. The names of intents never begin with it.
-const ASIDE: &str = "new-";
-
-/// Age after which an unfinished object is removed: one day, in units of 100 ns.
-const STALE: u64 = 24 * 60 * 60 * 10_000_000;
+/// Prefix of such objects while they are staged. The names of intents never begin with it.
+pub(super) const ASIDE: &str = "new-";
 
 impl Volume {
     /// Creates a complete object under its name.
     pub(super) fn create_exclusive(
         &self,
+        node: NodeId,
         dir: &DirRef,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<FileKey> {
         self.check_new_name(dir, name)?;
-        self.create_in(self.open_dir(dir)?.as_fd(), name, new).map(|(key, _)| key)
+        let (fd, statx) = self.open_dir_with_stat(dir)?;
+        self.create_in(node, ParentDirectory { fd: fd.as_fd(), statx: &statx }, name, new)
+            .map(|(key, _)| key)
     }
 
     /// Creates an object like [`Volume::create_exclusive`], unless another name in the directory is meant by `name`. The
     /// name must be reserved. The object is returned open for reading and writing, if it is open anyway.
     pub(super) fn create_new(
         &self,
+        node: NodeId,
         dir: &DirRef,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         self.check_new_name(dir, name)?;
-        let parent = self.open_dir(dir)?;
+        let (fd, statx) = self.open_dir_with_stat(dir)?;
+        let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
         let names = &self.spellings;
-        let taken = !names.lacks(parent.as_fd(), dir.key, name)?
-            && names.find(parent.as_fd(), dir.key, name, Missing::IsReserved)?.is_some();
+        let taken = !names.lacks(parent.fd, dir.key, name)?
+            && names.find(parent.fd, dir.key, name, Missing::IsReserved)?.is_some();
         let created = match taken {
             true => Err(VfsError::AlreadyExists),
-            false => self.create_in(parent.as_fd(), name, new),
+            false => self.create_in(node, parent, name, new),
         };
         if created.as_ref().is_err_and(|error| *error == VfsError::AlreadyExists) {
             // Another program may have created the name. The next search must not rely on names that were read before.
@@ -70,26 +68,26 @@ impl Volume {
 
     fn create_in(
         &self,
-        parent: BorrowedFd<'_>,
+        node: NodeId,
+        parent: ParentDirectory<'_>,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         // On btrfs, syncing a file without a name may do nothing.
         if new.kind == FileKind::File && self.names_later && !new.stable {
-            match nameless(parent) {
+            match nameless(parent.fd) {
                 // Another file system without nameless files may be mounted there.
                 Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {}
                 file => {
                     let file = file.map_err(on("create a file"))?;
-                    inherit(parent, &file, new, Origin::Parent);
-                    let key = self.complete(&file, new)?;
-                    let named = Target::Open(file.as_fd()).give_name(parent, name);
+                    let key = self.complete(&file, new, parent, Origin::Parent)?;
+                    let named = Target::Open(file.as_fd()).give_name(parent.fd, name);
                     named.map_err(on("name a new file"))?;
                     return Ok((key, Some(file)));
                 }
             }
         }
-        let made = match self.make_aside(parent, name, new) {
+        let made = match self.make_aside(node, parent, name, new) {
             // Objects cannot be moved into a subvolume, or below a quota of its own.
             Err(VfsError::LeavesVolume) => self.make_in_place(parent, name, new),
             made => made,
@@ -97,21 +95,23 @@ impl Volume {
         made.map(|key| (key, None))
     }
 
-    /// Creates an object in the staging folder, and moves it to `parent`.
-    fn make_aside(&self, parent: BorrowedFd<'_>, name: &str, new: &NewNode) -> VfsResult<FileKey> {
+    /// Creates an object in the staging directory of `node`, and moves it to `parent`.
+    fn make_aside(
+        &self,
+        node: NodeId,
+        parent: ParentDirectory<'_>,
+        name: &str,
+        new: &NewNode,
+    ) -> VfsResult<FileKey> {
         let aside = name_aside().map_err(on("name a new file"))?;
-        let fd = make(self.staging(), &aside, new.kind)?;
-        let is_dir = new.kind == FileKind::Directory;
-        inherit(parent, &fd, new, Origin::Staging(self.staging()));
-        let made = self.complete(&fd, new).and_then(|key| {
-            // NFS gives an open file another name when its name is removed.
-            drop(fd);
-            move_without_replacing(self.staging(), &aside, parent, name, is_dir)
-                .map_err(on("put a new file in place"))
-                .map(|()| key)
-        });
+        let (staging, fd) = self.make_staged(node, &aside, new.kind)?;
+        let made = self.complete(&fd, new, parent, Origin::Staging(&staging));
+        // NFS gives an open file another name when its name is removed.
+        drop(fd);
+        let made =
+            made.and_then(|key| staging.move_out(&aside, new.kind, parent.fd, name).map(|()| key));
         if made.is_err() {
-            take_away(self.staging(), &aside, new.kind);
+            take_away(staging.fd(), &aside, new.kind);
         }
         made
     }
@@ -119,40 +119,45 @@ impl Volume {
     /// Creates an object in the directory where it stays. If that fails, its remains are removed.
     pub(super) fn make_in_place(
         &self,
-        parent: BorrowedFd<'_>,
+        parent: ParentDirectory<'_>,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<FileKey> {
-        let fd = make(parent, name, new.kind)?;
+        let fd = make(parent.fd, name, new.kind)?;
         // The security descriptor comes first: without it, the object is open to everybody.
         let secured = match &new.security {
             Some(descriptor) => keep_security(&Target::Open(fd.as_fd()), descriptor),
             None => Ok(()),
         };
-        let made = secured.and_then(|()| {
-            inherit(parent, &fd, new, Origin::Parent);
-            self.complete(&fd, new)
-        });
+        let made = secured.and_then(|()| self.complete(&fd, new, parent, Origin::Parent));
         if made.is_err() {
-            take_away(parent, name, new.kind);
+            take_away(parent.fd, name, new.kind);
         }
         made
     }
 
-    /// Stores everything that the new object is to have. An id that is stored with it comes first,
-    /// to be as stable as the rest.
-    fn complete(&self, fd: &OwnedFd, new: &NewNode) -> VfsResult<FileKey> {
+    /// Stores everything that the new object is to have. [`Volume::furnish`] comes last, because its sync covers the rest.
+    fn complete(
+        &self,
+        fd: &OwnedFd,
+        new: &NewNode,
+        parent: ParentDirectory<'_>,
+        origin: Origin<'_>,
+    ) -> VfsResult<FileKey> {
         let target = Target::Open(fd.as_fd());
-        let statx = target.statx().map_err(on("statx"))?;
-        let key = self.key_of(&target, &statx)?;
-        self.furnish(fd, &statx, new)?;
+        let statx = &target.statx().map_err(on("statx"))?;
+        NewObject { fd: fd.as_fd(), statx, kind: new.kind, mode: new.mode, origin }
+            .inherit_from(parent);
+        let key = self.key_of_new(&target, statx)?;
+        self.furnish(fd, statx, new)?;
         Ok(key)
     }
-}
 
-/// Sets group, mode and ACLs. Called before [`Volume::complete`], whose sync then covers them.
-fn inherit(parent: BorrowedFd<'_>, fd: &OwnedFd, new: &NewNode, origin: Origin<'_>) {
-    NewObject { fd: fd.as_fd(), kind: new.kind, mode: new.mode, origin }.inherit_from(parent);
+    /// The key of an object that was just created, and so has no stored id that could be read.
+    pub(super) fn key_of_new(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<FileKey> {
+        let id = self.identity.assign_file_id(target, statx).map_err(on("store a file's id"))?;
+        self.key_from_id(id, target, statx)
+    }
 }
 
 /// Creates and opens an empty object. Fails if the name exists.
@@ -203,27 +208,6 @@ pub(super) fn names_later(staging: BorrowedFd<'_>) -> bool {
         rustix::fs::unlinkat(staging, name, AtFlags::empty())
     };
     try_it().is_ok()
-}
-
-/// Removes old remains of interrupted creates from the staging folder.
-pub(super) fn remove_leftovers(staging: BorrowedFd<'_>) {
-    let mut left = Vec::new();
-    let listed = each_name(staging, |name| {
-        if name.starts_with(ASIDE) {
-            left.push(name.to_owned());
-        }
-    });
-    if let Err(error) = listed {
-        tracing::warn!(%error, "cannot search for the remains of interrupted creates");
-    }
-    for name in left {
-        // Another node may have removed the object, or moved it to its directory.
-        let Ok(statx) = Target::Child(staging, &name).statx() else { continue };
-        let is_stale = last_write(&statx).0.saturating_add(STALE) < now().0;
-        if let Some(kind) = kind_of(&statx).filter(|_| is_stale) {
-            take_away(staging, &name, kind);
-        }
-    }
 }
 
 /// Removes files that lost their names while clients of an earlier cluster had them open. No client
@@ -293,21 +277,22 @@ mod tests {
                 age(scratch.path());
                 let refused = vec![("a+b".to_owned(), Bytes::from_static(b"1"))];
                 let broken = NewNode { attributes_extended: refused, ..new(kind) };
-                let failed = volume.create_exclusive(&root, "a", &broken);
+                let failed = volume.create_exclusive(NodeId(1), &root, "a", &broken);
                 let why = NameRefusal::ReservedCharacter;
                 assert_eq!(failed, Err(VfsError::InvalidName(why)));
                 // No name was added and removed again.
                 let changed = fs::metadata(scratch.path()).unwrap().modified().unwrap();
                 assert_eq!(changed, long_ago());
-                let key = volume.create_exclusive(&root, "a", &new(kind)).unwrap();
+                let key = volume.create_exclusive(NodeId(1), &root, "a", &new(kind)).unwrap();
                 let found = volume.lookup(&root, "a").unwrap().unwrap();
                 assert_eq!((found.stat.key, found.stat.kind), (key, kind));
-                let again = volume.create_exclusive(&root, "a", &new(kind));
+                let again = volume.create_exclusive(NodeId(1), &root, "a", &new(kind));
                 assert_eq!(again, Err(VfsError::AlreadyExists));
                 take_away(volume.root(), "a", kind);
             }
         }
-        assert_eq!(fs::read_dir(scratch.path().join(STAGING_FOLDER)).unwrap().count(), 0);
+        let staging = scratch.path().join(STAGING_FOLDER).join("staging-1");
+        assert_eq!(fs::read_dir(staging).unwrap().count(), 0);
     }
 
     #[test]
@@ -315,29 +300,14 @@ mod tests {
         let scratch = Scratch::new();
         let (volume, _) = open(&scratch);
         for kind in [FileKind::File, FileKind::Directory] {
-            volume.make_in_place(volume.root(), "a", &new(kind)).unwrap();
+            let statx = &Target::Open(volume.root()).statx().unwrap();
+            volume
+                .make_in_place(ParentDirectory { fd: volume.root(), statx }, "a", &new(kind))
+                .unwrap();
             let target = Target::Child(volume.root(), "a");
             let kept = volume.security_of(&target, &target.statx().unwrap()).unwrap();
             assert_eq!(Some(kept.descriptor), new(kind).security);
             take_away(volume.root(), "a", kind);
         }
-    }
-
-    #[test]
-    fn old_remains_of_interrupted_creates_are_removed() {
-        let scratch = Scratch::new();
-        let (volume, _) = open(&scratch);
-        let staging = scratch.path().join(STAGING_FOLDER);
-        let intent = format!("{:032x}", 7);
-        for name in ["new-1", "new-2", &intent] {
-            fs::write(staging.join(name), "").unwrap();
-        }
-        fs::create_dir(staging.join("new-3")).unwrap();
-        for name in ["new-1", "new-3", &intent] {
-            age(&staging.join(name));
-        }
-        remove_leftovers(volume.staging());
-        let left = ["new-1", "new-2", "new-3", &intent].map(|name| staging.join(name).exists());
-        assert_eq!(left, [false, true, false, true]);
     }
 }

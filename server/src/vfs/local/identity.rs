@@ -60,6 +60,22 @@ impl Identity {
         };
         Ok(u128::from(statx.stx_ino) << 64 | u128::from(low))
     }
+
+    /// Like [`Identity::file_id`] for a file or directory that was just created, with one call instead of three.
+    pub(super) fn assign_file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
+        if self == Identity::BirthTime {
+            return self.file_id(target, statx);
+        }
+        let id = random_id()?;
+        match target.set_attribute(ID_ATTRIBUTE, &encode(statx.stx_ino, id), XattrFlags::CREATE) {
+            Ok(()) => Ok(u128::from(statx.stx_ino) << 64 | u128::from(id)),
+            // Another node may have seen an object that was created in place.
+            Err(Errno::EXIST | Errno::ROFS | Errno::ACCESS | Errno::PERM) => {
+                self.file_id(target, statx)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
 }
 
 /// The subvolume that contains a volume's root.
@@ -161,14 +177,17 @@ fn read_or_create_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
                 _ => flags = XattrFlags::empty(),
             }
         }
-        let fresh = getrandom::u64().map_err(|_| Errno::IO)? & !(OF_THE_PAST as u64);
-        match target.set_attribute(ID_ATTRIBUTE, &encode(inode, fresh), flags) {
+        match target.set_attribute(ID_ATTRIBUTE, &encode(inode, random_id()?), flags) {
             Ok(()) | Err(Errno::EXIST) => {}
             // A file that cannot be changed cannot be removed either, so that no other file gets its inode.
             Err(Errno::ROFS | Errno::ACCESS | Errno::PERM) => return Ok(0),
             Err(errno) => return Err(errno),
         }
     }
+}
+
+fn random_id() -> Result<u64, Errno> {
+    Ok(getrandom::u64().map_err(|_| Errno::IO)? & !(OF_THE_PAST as u64))
 }
 
 fn encode(inode: u64, id: u64) -> Vec<u8> {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rustix::fs::{Gid, IFlags, Mode, Statx, XattrFlags};
 use rustix::io::Errno;
 
+use super::node_staging::NodeStaging;
 use super::open_fd::reopen;
 use super::posix_acl::{self, ACCESS, DEFAULT};
 use super::target::Target;
@@ -27,6 +28,9 @@ const INHERITED_FLAGS: IFlags = IFlags::NOCOW
     .union(IFlags::NODUMP)
     .union(IFlags::NOATIME);
 
+/// How file systems report that they have no flags of `chattr`, as most network file systems do.
+const NO_CHATTR_FLAGS: [Errno; 4] = [Errno::NOTTY, Errno::OPNOTSUPP, Errno::INVAL, Errno::NOSYS];
+
 const SET_GROUP_ID: u32 = 0o2000;
 
 /// Groups for which the log has said that new objects cannot get them.
@@ -37,13 +41,21 @@ static REFUSED_GROUPS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 pub(super) enum Origin<'a> {
     /// In its own directory, so that the kernel has passed on group and flags.
     Parent,
-    /// In this staging folder.
-    Staging(BorrowedFd<'a>),
+    /// In this staging directory.
+    Staging(&'a NodeStaging),
+}
+
+/// The directory in which a new object gets its name.
+#[derive(Clone, Copy)]
+pub(super) struct ParentDirectory<'a> {
+    pub fd: BorrowedFd<'a>,
+    pub statx: &'a Statx,
 }
 
 /// An empty object that only its owner may use so far.
 pub(super) struct NewObject<'a> {
     pub fd: BorrowedFd<'a>,
+    pub statx: &'a Statx,
     pub kind: FileKind,
     /// See [`NewNode::mode`](crate::vfs::NewNode::mode).
     pub mode: Option<u32>,
@@ -64,26 +76,25 @@ enum Group {
 impl NewObject<'_> {
     /// Gives the object its mode and what the directory `parent` passes on. A failure is only logged, because SMB clients
     /// can use the object all the same. Returns false if the object is certainly unchanged.
-    pub(super) fn inherit_from(&self, parent: BorrowedFd<'_>) -> bool {
+    pub(super) fn inherit_from(&self, parent: ParentDirectory<'_>) -> bool {
         let report = |what: &str, result: Result<bool, Errno>| {
             result.unwrap_or_else(|errno| {
                 tracing::warn!(%errno, "cannot set the {what} of a new file or directory");
                 true
             })
         };
-        let flags_changed = report("chattr flags", self.inherit_flags(parent));
+        let flags_changed = report("chattr flags", self.inherit_flags(parent.fd));
         let permissions_changed =
             report("group, mode or POSIX ACL", self.inherit_permissions(parent));
         flags_changed || permissions_changed
     }
 
     fn inherit_flags(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
-        if matches!(self.origin, Origin::Parent) {
+        if !matches!(self.origin, Origin::Staging(staging) if staging.has_chattr_flags) {
             return Ok(false);
         }
         let flags = match rustix::fs::ioctl_getflags(reopen(parent, FileKind::Directory, false)?) {
-            // Most network file systems have no such attributes.
-            Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::INVAL | Errno::NOSYS) => IFlags::empty(),
+            Err(errno) if NO_CHATTR_FLAGS.contains(&errno) => IFlags::empty(),
             flags => flags?.intersection(INHERITED_FLAGS),
         };
         if !flags.is_empty() {
@@ -92,17 +103,15 @@ impl NewObject<'_> {
         Ok(!flags.is_empty())
     }
 
-    fn inherit_permissions(&self, parent: BorrowedFd<'_>) -> Result<bool, Errno> {
-        let parent = Target::Handle(parent);
-        let mut default_acl = match parent.attribute(DEFAULT)? {
+    fn inherit_permissions(&self, parent: ParentDirectory<'_>) -> Result<bool, Errno> {
+        let mut default_acl = match Target::Handle(parent.fd).attribute(DEFAULT)? {
             Some(attribute) => Some(posix_acl::decode(&attribute).ok_or(Errno::INVAL)?),
             None => None,
         };
         if matches!(self.origin, Origin::Parent) && default_acl.is_none() && self.mode.is_none() {
             return Ok(false);
         }
-        let before = Target::Open(self.fd).statx()?;
-        let group = self.inherit_group(&parent.statx()?, &before)?;
+        let group = self.inherit_group(parent.statx, self.statx)?;
         let mut acl = access_acl(default_acl.as_deref(), self.kind, self.mode);
         if group == Group::Refused {
             withhold_group_permissions(&mut acl);
@@ -119,7 +128,7 @@ impl NewObject<'_> {
         // The mode comes last: it is also the mask of entries that the staging folder has passed on.
         let is_extended = acl.iter().any(|entry| entry.tag == AclTag::Mask);
         changed |= self.store_acl(ACCESS, is_extended.then_some(acl.as_slice()))?;
-        if u32::from(before.stx_mode) & 0o7777 != mode {
+        if u32::from(self.statx.stx_mode) & 0o7777 != mode {
             rustix::fs::fchmod(self.fd, Mode::from_raw_mode(mode))?;
             changed = true;
         }
@@ -132,7 +141,7 @@ impl NewObject<'_> {
             let server_group = rustix::process::getegid();
             if let Origin::Staging(staging) = self.origin
                 && own.stx_gid != server_group.as_raw()
-                && passes_on_group(&Target::Open(staging).statx()?)
+                && passes_on_group(&Target::Open(staging.fd()).statx()?)
             {
                 set_group(server_group)?;
             }
@@ -171,6 +180,11 @@ impl NewObject<'_> {
         }
         Ok(true)
     }
+}
+
+/// False if the file system of an open object certainly has no flags of `chattr`.
+pub(super) fn has_chattr_flags(object: BorrowedFd<'_>) -> bool {
+    !rustix::fs::ioctl_getflags(object).is_err_and(|errno| NO_CHATTR_FLAGS.contains(&errno))
 }
 
 fn passes_on_group(directory: &Statx) -> bool {

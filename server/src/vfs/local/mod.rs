@@ -27,6 +27,7 @@ mod listing;
 mod metadata;
 mod name_cache;
 mod names;
+mod node_staging;
 mod open_fd;
 mod pool;
 mod posix_acl;
@@ -102,7 +103,7 @@ impl LocalVolume {
     ) -> Result<LocalVolume, VolumeRefusal> {
         let hidden = pattern.as_ref().map(|pattern| pattern.own_folder().to_owned());
         let volume = Volume::open(root, id, View::Now { snapshots: hidden })?;
-        create::remove_leftovers(volume.staging());
+        volume.remove_leftovers();
         let snapshots = match pattern {
             Some(pattern) => Some(Arc::new(Snapshots::open(root, id, pattern)?)),
             None => None,
@@ -297,25 +298,25 @@ impl Vfs for LocalVolume {
 
     async fn create_exclusive(
         &self,
-        _by: Issuer,
+        by: Issuer,
         dir: &DirRef,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<FileKey> {
         let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
-        self.run(move |volume| volume.create_exclusive(&dir, &name, &new)).await
+        self.run(move |volume| volume.create_exclusive(by.node, &dir, &name, &new)).await
     }
 
     async fn create_new(
         &self,
-        _by: Issuer,
+        by: Issuer,
         dir: &DirRef,
         name: &str,
         new: &NewNode,
     ) -> VfsResult<NewFile> {
         let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
         self.run(move |volume| {
-            let (key, fd) = volume.create_new(&dir, &name, &new)?;
+            let (key, fd) = volume.create_new(by.node, &dir, &name, &new)?;
             if let Some(fd) = &fd {
                 volume.profile.avoid_stale_data(fd.as_fd()).map_err(on("open"))?;
             }
@@ -337,20 +338,20 @@ impl Vfs for LocalVolume {
         self.run_locking(move |volume| volume.create_stream(&file, &name, mark)).await
     }
 
-    async fn stage(&self, _by: Issuer, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
+    async fn stage(&self, by: Issuer, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
         let new = new.clone();
-        self.run(move |volume| volume.stage(mark, &new)).await
+        self.run(move |volume| volume.stage(by.node, mark, &new)).await
     }
 
     async fn put_in_place(
         &self,
-        _by: Issuer,
+        by: Issuer,
         staged: &Staged,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
         let (staged, dir, name) = (staged.clone(), dir.clone(), name.to_owned());
-        self.run(move |volume| volume.put_in_place(&staged, &dir, &name)).await
+        self.run(move |volume| volume.put_in_place(by.node, &staged, &dir, &name)).await
     }
 
     async fn find_mark(&self, _by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
@@ -372,8 +373,8 @@ impl Vfs for LocalVolume {
         self.run(move |volume| volume.clear_mark(&place, mark)).await
     }
 
-    async fn discard_staged(&self, _by: Issuer, mark: IntentMark) -> VfsResult<()> {
-        self.run(move |volume| volume.discard_staged(mark)).await
+    async fn discard_staged(&self, by: Issuer, mark: IntentMark) -> VfsResult<()> {
+        self.run(move |volume| volume.discard_staged(by.node, mark)).await
     }
 
     async fn staged_marks(&self, _by: Issuer, limit: usize) -> VfsResult<Vec<IntentMark>> {

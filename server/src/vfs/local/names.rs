@@ -295,22 +295,35 @@ pub(super) fn move_without_replacing(
     new: &str,
     is_dir: bool,
 ) -> Result<(), Errno> {
-    match rustix::fs::renameat_with(
-        from,
-        &*bytes_of(old),
-        to,
-        &*bytes_of(new),
-        RenameFlags::NOREPLACE,
-    ) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
-        other => return other,
+    match rename_no_replace(from, old, to, new)? {
+        NoReplace::Renamed => Ok(()),
+        NoReplace::Unsupported => move_by_links(from, old, to, new, is_dir),
     }
-    move_by_links(from, old, to, new, is_dir)
+}
+
+/// Result of a rename with `RENAME_NOREPLACE`.
+pub(super) enum NoReplace {
+    Renamed,
+    /// The file system does not know the flag: CephFS and NFS, for example.
+    Unsupported,
+}
+
+pub(super) fn rename_no_replace(
+    from: BorrowedFd<'_>,
+    old: &str,
+    to: BorrowedFd<'_>,
+    new: &str,
+) -> Result<NoReplace, Errno> {
+    let flags = RenameFlags::NOREPLACE;
+    match rustix::fs::renameat_with(from, &*bytes_of(old), to, &*bytes_of(new), flags) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(NoReplace::Unsupported),
+        result => result.map(|()| NoReplace::Renamed),
+    }
 }
 
 /// Moves an object where the file system cannot rename without replacing. A file gets the new name by a link,
 /// and then loses the old one. A directory is renamed after a check, under the reservation of its name.
-fn move_by_links(
+pub(super) fn move_by_links(
     from: BorrowedFd<'_>,
     old: &str,
     to: BorrowedFd<'_>,
@@ -328,7 +341,11 @@ fn move_by_links(
         Err(Errno::EXIST) if is_half_moved(from, old, to, new)? => {}
         linked => linked?,
     }
-    rustix::fs::unlinkat(from, &*bytes_of(old), AtFlags::empty())
+    match rustix::fs::unlinkat(from, &*bytes_of(old), AtFlags::empty()) {
+        // A node that opens the volume removes the staged name of a file that has its final one.
+        Err(Errno::NOENT) => Ok(()),
+        result => result,
+    }
 }
 
 /// True if both names denote the same file, because a node failed between the two steps of a move.

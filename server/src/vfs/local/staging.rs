@@ -1,18 +1,19 @@
 //! Objects that are complete before they have a name, and the marks that name their intents.
 //!
-//! A staged object has the name of its intent. An intent therefore has at most one, and the node that finishes the
-//! intent finds it. A mark is bound to the object that carries it, so that a copy of the file has no valid one.
+//! A staged object has the name of its intent. The node that finishes the intent therefore finds it, in whichever
+//! node's staging directory it is.
+//!
+//! A mark is bound to the object that carries it, so that a copy of the file has no valid one.
 
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::AsFd;
 
-use rustix::fs::{AtFlags, Mode, OFlags, XattrFlags};
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags, XattrFlags};
 
-use super::create::{make, take_away};
+use super::create::take_away;
 use super::errno::on;
-use super::inherited::{NewObject, Origin};
+use super::inherited::{NewObject, Origin, ParentDirectory};
 use super::journal::device_of;
-use super::names::move_without_replacing;
+use super::node_staging::{NodeStaging, remove_staged};
 use super::sync_group::sync_failed;
 use super::target::Target;
 use super::volume::{Volume, beneath, kind_of};
@@ -20,7 +21,7 @@ use super::walk::each_name;
 use crate::vfs::{
     DirRef, FileKind, FileRef, IntentMark, Marked, NewNode, Staged, VfsError, VfsResult, is_stream,
 };
-use holdfast_proto::types::FileKey;
+use holdfast_proto::types::{FileKey, NodeId};
 
 /// Attribute for the mark: version, the intent, the id of the file.
 const MARK_ATTRIBUTE: &str = "user.holdfast.intent";
@@ -28,20 +29,20 @@ const MARK_VERSION: u8 = 1;
 const MARK_LEN: usize = 33;
 
 impl Volume {
-    /// Makes a complete, marked object in the staging folder.
-    pub(super) fn stage(&self, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
+    /// Makes a complete, marked object in the staging directory of `node`.
+    pub(super) fn stage(&self, node: NodeId, mark: IntentMark, new: &NewNode) -> VfsResult<Staged> {
         let name = staged_name(mark);
-        let fd = match make(self.staging(), &name, new.kind) {
+        let (staging, fd) = match self.make_staged(node, &name, new.kind) {
             Err(VfsError::AlreadyExists) => {
-                self.discard_staged(mark)?;
-                make(self.staging(), &name, new.kind)?
+                self.discard_staged(node, mark)?;
+                self.make_staged(node, &name, new.kind)?
             }
             other => other?,
         };
         let complete = || {
             let target = Target::Open(fd.as_fd());
             let statx = target.statx().map_err(on("statx"))?;
-            let key = self.key_of(&target, &statx)?;
+            let key = self.key_of_new(&target, &statx)?;
             target
                 .set_attribute(MARK_ATTRIBUTE, &encode_mark(mark, key), XattrFlags::empty())
                 .map_err(on("mark a new file"))?;
@@ -50,46 +51,50 @@ impl Volume {
         };
         let staged = complete();
         if staged.is_err() {
-            take_away(self.staging(), &name, new.kind);
+            take_away(staging.fd(), &name, new.kind);
         }
         staged
     }
 
-    /// Gives a staged object its name.
+    /// Gives an object its name that `node` has staged.
     pub(super) fn put_in_place(
         &self,
+        node: NodeId,
         staged: &Staged,
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
         self.check_new_name(dir, name)?;
-        let parent = self.open_dir(dir)?;
-        let old = staged_name(staged.mark);
-        match self.denoted(self.staging(), &old)? {
-            Some((key, _)) if key == staged.key => {}
-            Some((found, _)) => {
-                return Err(VfsError::Replaced { expected: staged.key, found: Some(found) });
-            }
-            None => return Err(VfsError::NotFound),
-        }
-        self.inherit_staged(staged, parent.as_fd())?;
-        let is_dir = staged.kind == FileKind::Directory;
-        move_without_replacing(self.staging(), &old, parent.as_fd(), name, is_dir)
-            .map_err(on("put a new file in place"))?;
+        let (fd, statx) = self.open_dir_with_stat(dir)?;
+        let parent = ParentDirectory { fd: fd.as_fd(), statx: &statx };
+        let staging = self.staging_of(node)?;
+        self.inherit_staged(&staging, staged, parent)?;
+        staging.move_out(&staged_name(staged.mark), staged.kind, parent.fd, name)?;
         Ok(staged.key)
     }
 
-    /// Sets group, mode and ACLs of a staged object that is about to be moved to `parent`.
-    fn inherit_staged(&self, staged: &Staged, parent: BorrowedFd<'_>) -> VfsResult<()> {
-        let fd = beneath(self.staging(), &staged_name(staged.mark), OFlags::RDONLY, Mode::empty())
+    /// Sets group, mode and ACLs of a staged object that is about to be moved to `parent`. Fails if another attempt has
+    /// replaced the object.
+    fn inherit_staged(
+        &self,
+        staging: &NodeStaging,
+        staged: &Staged,
+        parent: ParentDirectory<'_>,
+    ) -> VfsResult<()> {
+        let fd = beneath(staging.fd(), &staged_name(staged.mark), OFlags::RDONLY, Mode::empty())
             .map_err(on("open a staged file"))?;
-        let origin = Origin::Staging(self.staging());
-        let object = NewObject { fd: fd.as_fd(), kind: staged.kind, mode: staged.mode, origin };
-        if object.inherit_from(parent) && staged.stable {
-            let statx = Target::Open(fd.as_fd()).statx().map_err(on("statx"))?;
-            if self.journaled != Some(device_of(&statx)) {
-                rustix::fs::fsync(&fd).map_err(sync_failed)?;
-            }
+        let target = Target::Open(fd.as_fd());
+        let statx = &target.statx().map_err(on("statx"))?;
+        let found = self.key_of(&target, statx)?;
+        if found != staged.key {
+            return Err(VfsError::Replaced { expected: staged.key, found: Some(found) });
+        }
+        let origin = Origin::Staging(staging);
+        let object =
+            NewObject { fd: fd.as_fd(), statx, kind: staged.kind, mode: staged.mode, origin };
+        if object.inherit_from(parent) && staged.stable && self.journaled != Some(device_of(statx))
+        {
+            rustix::fs::fsync(&fd).map_err(sync_failed)?;
         }
         Ok(())
     }
@@ -135,32 +140,31 @@ impl Volume {
         Ok(())
     }
 
-    /// Removes what an intent has staged.
-    pub(super) fn discard_staged(&self, mark: IntentMark) -> VfsResult<()> {
+    /// Removes what an intent has staged. Unless `node` has done that itself, it is taking over from any other node.
+    pub(super) fn discard_staged(&self, node: NodeId, mark: IntentMark) -> VfsResult<()> {
         let name = staged_name(mark);
-        let gone = match rustix::fs::unlinkat(self.staging(), name.as_str(), AtFlags::empty()) {
-            Err(Errno::ISDIR | Errno::PERM) => {
-                rustix::fs::unlinkat(self.staging(), name.as_str(), AtFlags::REMOVEDIR)
-            }
-            other => other,
-        };
-        match gone {
-            Ok(()) | Err(Errno::NOENT) => Ok(()),
-            Err(errno) => Err(on("discard a staged file")(errno)),
+        let own = self.node_stagings.lock().get(&node).cloned();
+        if let Some(own) = own
+            && remove_staged(own.fd(), &name)?
+        {
+            return Ok(());
         }
+        self.for_each_staging(|directory| remove_staged(directory, &name).map(drop))
     }
 
-    /// The intents that have an object in the staging folder.
+    /// The intents that have a staged object.
     pub(super) fn staged_marks(&self, limit: usize) -> VfsResult<Vec<IntentMark>> {
         let mut marks = std::collections::BTreeSet::new();
-        each_name(self.staging(), |name| {
-            let mark = (name.len() == 32).then(|| u128::from_str_radix(name, 16).ok());
-            if let Some(mark) = mark.flatten() {
-                marks.insert(IntentMark(mark));
-                if marks.len() > limit {
-                    marks.pop_last();
+        self.for_each_staging(|directory| {
+            each_name(directory, |name| {
+                let mark = (name.len() == 32).then(|| u128::from_str_radix(name, 16).ok());
+                if let Some(mark) = mark.flatten() {
+                    marks.insert(IntentMark(mark));
+                    if marks.len() > limit {
+                        marks.pop_last();
+                    }
                 }
-            }
+            })
         })?;
         Ok(marks.into_iter().collect())
     }

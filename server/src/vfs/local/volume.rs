@@ -28,6 +28,7 @@ use super::journal::{Device, journaled_device};
 use super::listing::KeptNames;
 use super::metadata::room_of_extended;
 use super::name_cache::NameCache;
+use super::node_staging::OpenStagings;
 use super::pool::Pool;
 use super::profile::Profile;
 use super::refusal::VolumeRefusal;
@@ -82,6 +83,7 @@ pub(super) struct Volume {
     root: StorageFd,
     pub(super) root_key: FileKey,
     staging: StorageFd,
+    pub(super) node_stagings: OpenStagings,
     pub(super) identity: Identity,
     /// The subvolume that contains the root.
     pub(super) subvolume: Subvolume,
@@ -189,6 +191,7 @@ impl Volume {
             dos_attributes: Mutex::default(),
             pool: Pool::default(),
             close_queues,
+            node_stagings: Mutex::default(),
             kept_names: KeptNames::default(),
             spellings: NameCache::default(),
             host_watches: Mutex::default(),
@@ -209,9 +212,18 @@ impl Volume {
 
     /// The key of an object.
     pub(super) fn key_of(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<FileKey> {
-        const FAILED: &str = "read a file's id";
-        let file = self.identity.file_id(target, statx).map_err(on(FAILED))?;
-        let file = file ^ self.subvolume.difference(target, statx).map_err(on(FAILED))?;
+        let id = self.identity.file_id(target, statx).map_err(on("read a file's id"))?;
+        self.key_from_id(id, target, statx)
+    }
+
+    /// The key of an object that has the id `id` within its file system.
+    pub(super) fn key_from_id(
+        &self,
+        id: u128,
+        target: &Target<'_>,
+        statx: &Statx,
+    ) -> VfsResult<FileKey> {
+        let file = id ^ self.subvolume.difference(target, statx).map_err(on("read a file's id"))?;
         let file = if self.view == View::Past { file | OF_THE_PAST } else { file };
         Ok(FileKey { volume: self.id, file })
     }

@@ -60,13 +60,17 @@ fn create(scratch: &Scratch, kind: FileKind, mode: Option<u32>) -> UnixRights {
     let dir = volume.share_root(&VolumePath::parse("dir").unwrap()).unwrap();
     let new = NewNode { mode, ..NewNode::new(kind, FileAttributes::NONE) };
     let stable = NewNode { stable: true, ..new.clone() };
+    let node = holdfast_proto::types::NodeId(1);
     let names =
         ["nameless", "aside", "staged", "in-place"].map(|way| format!("{way}-{kind:?}-{mode:?}"));
-    volume.create_exclusive(&dir, &names[0], &new).unwrap();
-    volume.create_exclusive(&dir, &names[1], &stable).unwrap();
-    let staged = volume.stage(IntentMark(1), &stable).unwrap();
-    volume.put_in_place(&staged, &dir, &names[2]).unwrap();
-    volume.make_in_place(volume.open_dir(&dir).unwrap().as_fd(), &names[3], &new).unwrap();
+    volume.create_exclusive(node, &dir, &names[0], &new).unwrap();
+    volume.create_exclusive(node, &dir, &names[1], &stable).unwrap();
+    let staged = volume.stage(node, IntentMark(1), &stable).unwrap();
+    volume.put_in_place(node, &staged, &dir, &names[2]).unwrap();
+    let (fd, statx) = volume.open_dir_with_stat(&dir).unwrap();
+    volume
+        .make_in_place(ParentDirectory { fd: fd.as_fd(), statx: &statx }, &names[3], &new)
+        .unwrap();
     let [first, others @ ..] = names.map(|name| rights(&scratch.path().join("dir").join(name)));
     for other in others {
         assert_eq!(other, first);
