@@ -122,7 +122,8 @@ pub struct Entry {
     pub name: String,
     /// Metadata of the object that the name denotes.
     pub stat: FileStat,
-    /// Size of the object's extended attributes in a listing; see [`ea_size`].
+    /// Size of the object's extended attributes in a listing; see [`ea_size`]. The entry that resolving a path
+    /// returns may have 0 instead.
     pub ea_size: u32,
 }
 

@@ -346,7 +346,10 @@ impl VfsFile for LocalFile {
     }
 
     async fn stat(&self) -> VfsResult<FileStat> {
-        self.look(|opened| opened.volume.stat(&opened.target())?.ok_or(VfsError::NotAFile)).await
+        self.look(|opened| {
+            opened.volume.stat(&opened.target(), opened.key)?.ok_or(VfsError::NotAFile)
+        })
+        .await
     }
 
     async fn set_times(&self, times: SetTimes) -> VfsResult<()> {
@@ -415,6 +418,10 @@ impl VfsFile for LocalFile {
     async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>> {
         self.look(|opened| {
             let target = opened.target();
+            if !opened.is_local {
+                // No cache can tell that there are none.
+                return metadata::extended(&target);
+            }
             let statx = target.statx().map_err(on("statx"))?;
             match opened.volume.room_of_extended(&target, &statx)? {
                 0 => Ok(Vec::new()),

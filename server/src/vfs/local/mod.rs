@@ -291,7 +291,8 @@ impl Vfs for LocalVolume {
                 return volume.stat_stream(&place);
             }
             let (handle, statx) = volume.open_handle(&place)?;
-            volume.stat_of(&Target::Handle(handle.as_fd()), &statx)?.ok_or(VfsError::NotAFile)
+            let stat = volume.stat_of(&Target::Handle(handle.as_fd()), &statx, place.key)?;
+            stat.ok_or(VfsError::NotAFile)
         })
         .await
     }

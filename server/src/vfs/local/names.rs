@@ -13,7 +13,7 @@ use super::create::{name_aside, take_away};
 use super::errno::on;
 use super::name_cache::Missing;
 use super::target::Target;
-use super::volume::Volume;
+use super::volume::{Volume, kind_of};
 use crate::vfs::byte_names::bytes_of;
 use crate::vfs::{
     DirRef, FileKind, NameRefusal, Removed, RenameMode, Renamed, VfsError, VfsResult, check_name,
@@ -60,7 +60,8 @@ impl Volume {
             return Err(VfsError::IntoItself);
         }
         let old = self.open_dir(&from.dir)?;
-        let new = self.open_dir(dir)?;
+        let other = (*dir != from.dir).then(|| self.open_dir(dir)).transpose()?;
+        let new = other.as_ref().unwrap_or(&old);
         let target = self.denoted(new.as_fd(), name)?;
         let is_there = target.is_some_and(|(key, _)| key == from.key);
         let kind = match self.denoted(old.as_fd(), &from.name)? {
@@ -93,7 +94,7 @@ impl Volume {
             }
             (Some((replaced, _)), RenameMode::Replace(_)) => {
                 let last = is_last_name(new.as_fd(), name)?;
-                rustix::fs::renameat(&old, &*bytes_of(&from.name), &new, &*bytes_of(name))
+                rustix::fs::renameat(&old, &*bytes_of(&from.name), new, &*bytes_of(name))
                     .map_err(on("rename"))?;
                 if last {
                     self.forget_replaced(replaced);
@@ -243,17 +244,18 @@ impl Volume {
         if self.is_hidden(what.dir.key, &what.name) {
             return Err(VfsError::InvalidName(NameRefusal::Reserved));
         }
-        let kind = match self.denoted(dir.as_fd(), &what.name)? {
+        let statx = match self.denoted_with_stat(dir.as_fd(), &what.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
                 self.remove_all_external(what.key)?;
                 return Ok(Removed::AlreadyGone);
             }
-            Some((key, kind)) if key == what.key => kind,
+            Some((key, statx)) if key == what.key => statx,
             Some((found, _)) => {
                 return Err(VfsError::Replaced { expected: what.key, found: Some(found) });
             }
         };
+        let kind = kind_of(&statx);
         let flags = match kind {
             Some(FileKind::Directory) => {
                 self.close_queues.wait_for_closes(dir.as_fd())?;
@@ -261,7 +263,7 @@ impl Volume {
             }
             _ => AtFlags::empty(),
         };
-        let last = kind == Some(FileKind::Directory) || is_last_name(dir.as_fd(), &what.name)?;
+        let last = kind == Some(FileKind::Directory) || statx.stx_nlink <= 1;
         match rustix::fs::unlinkat(&dir, &*bytes_of(&what.name), flags) {
             Ok(()) => {
                 if last {

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 
 use super::errno::on;
 use super::metadata::too_much;
-use super::posix_acl::{samba_hash, unix_rights};
+use super::posix_acl::{ACCESS, samba_hash, unix_rights};
 use super::target::Target;
 use crate::vfs::VfsResult;
 use crate::vfs::unix_rights::{Account, UnixRights};
@@ -69,6 +69,14 @@ impl Security {
         let limit = (!rights.lets_everybody_pass()).then(|| descriptor.clone());
         Ok(Security { limit, descriptor, is_stored: stored == Stored::Outdated })
     }
+}
+
+/// True if the mode lets every user read a directory and pass through it, and no POSIX ACL restricts that. The directory
+/// then has no [`Security::limit`], whatever descriptor is stored with it. This takes one call instead of up to four.
+pub(super) fn is_open_to_everybody(dir: &Target<'_>, statx: &Statx) -> VfsResult<bool> {
+    const READ_AND_SEARCH: u16 = 0o555;
+    Ok(statx.stx_mode & READ_AND_SEARCH == READ_AND_SEARCH
+        && dir.attribute(ACCESS).map_err(on("read a POSIX ACL"))?.is_none())
 }
 
 /// The descriptor that is stored with an object.
@@ -284,6 +292,36 @@ mod tests {
         target.set_attribute(SAMBA, &kept, XattrFlags::empty()).unwrap();
         mode(0o600);
         assert_eq!(security(&target), of(1000));
+    }
+
+    #[test]
+    fn a_directory_that_is_open_to_everybody_has_no_limit() {
+        use super::super::posix_acl::encode;
+        use crate::vfs::unix_rights::{AclEntry, AclTag};
+        let scratch = Scratch::new();
+        let directory = std::fs::File::open(scratch.path()).unwrap();
+        let target = Target::Open(directory.as_fd());
+        let is_open_and_limited = || {
+            let statx = target.statx().unwrap();
+            let limit = Security::of(&target, &statx).unwrap().limit;
+            (is_open_to_everybody(&target, &statx).unwrap(), limit.is_some())
+        };
+        for (mode, expected) in
+            [(0o750, (false, true)), (0o705, (false, true)), (0o755, (true, false))]
+        {
+            directory.set_permissions(Permissions::from_mode(mode)).unwrap();
+            assert_eq!(is_open_and_limited(), expected, "{mode:o}");
+        }
+        let acl = [
+            (AclTag::Owner, 7),
+            (AclTag::User(4711), 0),
+            (AclTag::OwningGroup, 5),
+            (AclTag::Mask, 5),
+            (AclTag::Other, 5),
+        ];
+        let acl = encode(&acl.map(|(tag, permissions)| AclEntry { tag, permissions }));
+        target.set_attribute(ACCESS, &acl, XattrFlags::empty()).unwrap();
+        assert_eq!(is_open_and_limited(), (false, true), "one user is kept out");
     }
 
     fn rights_of(target: &Target<'_>) -> Bytes {

@@ -121,11 +121,12 @@ impl Target<'_> {
 
     /// An extended attribute by its full name. `None` if there is none, or if the file system has none.
     pub(super) fn attribute(&self, name: &str) -> Result<Option<Vec<u8>>, Errno> {
-        let mut small = [0u8; 128];
+        // Room for a security descriptor of some dozen entries. Each further attempt is a request to the storage.
+        let mut small = [0u8; 2048];
         let mut size = match self.read_attribute(name, &mut small) {
             Ok(len) => return Ok(Some(small[..len].to_vec())),
             Err(Errno::NODATA | Errno::OPNOTSUPP) => return Ok(None),
-            Err(Errno::RANGE) => 4096,
+            Err(Errno::RANGE) => 8192,
             Err(errno) => return Err(errno),
         };
         loop {

@@ -8,6 +8,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::Weak;
 
+use bytes::Bytes;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, VolumeId};
 use parking_lot::Mutex;
@@ -33,7 +34,7 @@ use super::pool::Pool;
 use super::profile::Profile;
 use super::refusal::VolumeRefusal;
 use super::reparse;
-use super::security::{Security, has_security};
+use super::security::{Security, has_security, is_open_to_everybody};
 use super::sparse;
 use super::sync_group::{Lost, SyncGroup};
 use super::target::Target;
@@ -243,16 +244,17 @@ impl Volume {
         Ok(known.into_iter().any(|known| (known ^ difference ^ id) & !ignored == 0))
     }
 
-    /// All metadata of an object. `None` if its kind is unknown.
-    pub(super) fn stat(&self, target: &Target<'_>) -> VfsResult<Option<FileStat>> {
-        self.stat_of(target, &target.statx().map_err(on("statx"))?)
+    /// All metadata of the object `key`. `None` if its kind is unknown.
+    pub(super) fn stat(&self, target: &Target<'_>, key: FileKey) -> VfsResult<Option<FileStat>> {
+        self.stat_of(target, &target.statx().map_err(on("statx"))?, key)
     }
 
-    /// All metadata of the object whose stat data is `statx`. `None` if its kind is unknown.
+    /// All metadata of the object `key`, whose stat data is `statx`. `None` if its kind is unknown.
     pub(super) fn stat_of(
         &self,
         target: &Target<'_>,
         statx: &Statx,
+        key: FileKey,
     ) -> VfsResult<Option<FileStat>> {
         let Some(kind) = kind_of(statx) else { return Ok(None) };
         let dos = match kind {
@@ -281,7 +283,6 @@ impl Volume {
         let is_file = kind == FileKind::File;
         let write = last_write(statx);
         let own_change = last_change(statx);
-        let key = self.key_of(target, statx)?;
         Ok(Some(FileStat {
             key,
             file: key,
@@ -337,6 +338,14 @@ impl Volume {
             }),
             false => Security::of(target, statx),
         }
+    }
+
+    /// [`Security::limit`] of a directory through which a path leads.
+    pub(super) fn limit_of(&self, dir: &Target<'_>, statx: &Statx) -> VfsResult<Option<Bytes>> {
+        if !self.caches_attributes_of(statx) && is_open_to_everybody(dir, statx)? {
+            return Ok(None);
+        }
+        Ok(self.security_of(dir, statx)?.limit)
     }
 
     /// True if a security descriptor is stored with the object whose stat data is `statx`.

@@ -19,7 +19,7 @@ use crate::vfs::byte_names::text_of;
 use crate::vfs::unix_rights::{security_above, security_of_share};
 use crate::vfs::{
     DirRef, Entry, FileKind, KeptSecurity, MAX_DEPTH, Resolved, VfsError, VfsResult, VolumePath,
-    check_name, is_stream,
+    WatchScope, check_name, is_stream,
 };
 use holdfast_proto::fsctl::{ReparsePoint, ReparseTag};
 use holdfast_proto::types::FileKey;
@@ -61,26 +61,28 @@ impl Volume {
         for component in components {
             check_name(component)?;
         }
-        let (mut fd, statx) = self.open_dir_with_stat(root)?;
+        let (mut fd, mut statx) = self.open_dir_with_stat(root)?;
         let mut dir = root.clone();
-        let mut security = self.security_of(&Target::Handle(fd.as_fd()), &statx)?;
-        let mut way: Vec<Bytes> = security_of_share(security.limit.take()).into_iter().collect();
+        let mut way = Vec::new();
+        let at_depth = |depth, descriptor| match depth {
+            0 => security_of_share(descriptor),
+            _ => descriptor,
+        };
         for (component, asked) in above.iter().enumerate() {
+            way.extend(at_depth(component, self.limit_of(&Target::Handle(fd.as_fd()), &statx)?));
             let step = self.step(fd.as_fd(), dir.key, asked, component);
             if matches!(step, Err(VfsError::PathNotFound)) {
                 self.leads_on(fd.as_fd(), component)?;
             }
             let (next, real) = step?;
             let target = Target::Handle(next.as_fd());
-            let statx = target.statx().map_err(on("statx"))?;
-            let key = self.key_of(&target, &statx)?;
-            security = self.security_of(&target, &statx)?;
-            way.extend(security.limit.take());
-            dir = dir.child_dir(&real, key);
+            statx = target.statx().map_err(on("statx"))?;
+            dir = dir.child_dir(&real, self.key_of(&target, &statx)?);
             fd = next;
         }
-        let security = Some(security.descriptor);
-        let security = if above.is_empty() { security_of_share(security) } else { security };
+        let security = self.security_of(&Target::Handle(fd.as_fd()), &statx)?;
+        way.extend(at_depth(above.len(), security.limit));
+        let security = at_depth(above.len(), Some(security.descriptor));
         Ok(Parent { fd, dir, way, security, name: name.clone(), depth: above.len() })
     }
 
@@ -204,7 +206,14 @@ impl Volume {
 
     /// The entry with exactly this name, if clients may see it.
     pub(super) fn entry(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<Entry>> {
-        self.shown(&Target::Child(dir, name), name)
+        if self.watch_scope == WatchScope::AllHosts {
+            return self.shown(&Target::Child(dir, name), name);
+        }
+        // A file system that other hosts share may ask its server for the name at every call that takes one.
+        retry_gone(|| match open_entry(dir, name)? {
+            Some((fd, statx)) => self.listed(&Target::Handle(fd.as_fd()), &statx, name),
+            None => Ok(None),
+        })
     }
 
     /// The entry with exactly this name, with its reparse point and security descriptor. All of
@@ -214,24 +223,14 @@ impl Volume {
     }
 
     fn try_looking_into(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<Leaf>> {
-        let fd = match beneath(dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty()) {
-            Ok(fd) => fd,
-            Err(Errno::NOENT) => return Ok(None),
-            Err(errno) => return Err(on("open")(errno)),
-        };
+        let Some((fd, statx)) = open_entry(dir, name)? else { return Ok(None) };
         let target = Target::Handle(fd.as_fd());
-        let statx = target.statx().map_err(on("statx"))?;
         let Some(entry) = self.shown_with(&target, &statx, name)? else { return Ok(None) };
         let reparse_point = match entry.stat.reparse_tag {
             ReparseTag::NONE => None,
             _ => reparse_point(&target, entry.stat.kind)?,
         };
-        let security = match entry.stat.kind {
-            FileKind::Symlink | FileKind::Special => None,
-            FileKind::File | FileKind::Directory => {
-                Some(self.security_of(&target, &statx)?.descriptor)
-            }
-        };
+        let security = self.descriptor_of(&target, &statx)?;
         Ok(Some(Leaf { entry: Some(entry), reparse_point, security }))
     }
 
@@ -241,39 +240,57 @@ impl Volume {
         dir: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<Option<Bytes>> {
-        Ok(self.looked_into(dir, name)?.and_then(|leaf| leaf.security))
+        retry_gone(|| match open_entry(dir, name)? {
+            Some((fd, statx)) => self.descriptor_of(&Target::Handle(fd.as_fd()), &statx),
+            None => Ok(None),
+        })
+    }
+
+    /// The security descriptor that applies to an object. Links and devices have none.
+    fn descriptor_of(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<Option<Bytes>> {
+        match kind_of(statx) {
+            Some(FileKind::File | FileKind::Directory) => {
+                Ok(Some(self.security_of(target, statx)?.descriptor))
+            }
+            Some(FileKind::Symlink | FileKind::Special) | None => Ok(None),
+        }
     }
 
     fn shown(&self, target: &Target<'_>, name: &str) -> VfsResult<Option<Entry>> {
         match target.statx() {
-            Ok(statx) => self.shown_with(target, &statx, name),
+            Ok(statx) => self.listed(target, &statx, name),
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(on("statx")(errno)),
         }
     }
 
+    /// An entry with its [`Entry::ea_size`], which takes a call of its own.
+    fn listed(&self, target: &Target<'_>, statx: &Statx, name: &str) -> VfsResult<Option<Entry>> {
+        let Some(entry) = self.shown_with(target, statx, name)? else { return Ok(None) };
+        if entry.stat.kind.is_only_named() {
+            return Ok(Some(entry));
+        }
+        match self.room_of_extended(target, statx) {
+            Ok(ea_size) => Ok(Some(Entry { ea_size, ..entry })),
+            Err(VfsError::AccessDenied) => Ok(Some(entry)),
+            Err(VfsError::NotFound) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// An entry without its [`Entry::ea_size`].
     fn shown_with(
         &self,
         target: &Target<'_>,
         statx: &Statx,
         name: &str,
     ) -> VfsResult<Option<Entry>> {
-        match self.stat_of(target, statx) {
-            Ok(Some(stat)) => {
-                let ea_size = match stat.kind {
-                    FileKind::Symlink | FileKind::Special => 0,
-                    FileKind::File | FileKind::Directory => {
-                        match self.room_of_extended(target, statx) {
-                            Err(VfsError::NotFound) => return Ok(None),
-                            Err(VfsError::AccessDenied) => 0,
-                            room => room?,
-                        }
-                    }
-                };
-                Ok(Some(Entry { name: name.to_owned(), stat, ea_size }))
-            }
-            Ok(None) => Ok(None),
-            // The object was removed between the two calls.
+        if kind_of(statx).is_none() {
+            return Ok(None);
+        }
+        match self.key_of(target, statx).and_then(|key| self.stat_of(target, statx, key)) {
+            Ok(stat) => Ok(stat.map(|stat| Entry { name: name.to_owned(), stat, ea_size: 0 })),
+            // The object was removed between two calls.
             Err(VfsError::NotFound) => Ok(None),
             Err(failure) => Err(failure),
         }
@@ -285,13 +302,33 @@ impl Volume {
         dir: BorrowedFd<'_>,
         name: &str,
     ) -> VfsResult<Option<(FileKey, Option<FileKind>)>> {
+        Ok(self.denoted_with_stat(dir, name)?.map(|(key, statx)| (key, kind_of(&statx))))
+    }
+
+    /// The key and the stat data of the object with exactly this name, hidden or not.
+    pub(super) fn denoted_with_stat(
+        &self,
+        dir: BorrowedFd<'_>,
+        name: &str,
+    ) -> VfsResult<Option<(FileKey, Statx)>> {
         let target = Target::Child(dir, name);
         match target.statx() {
-            Ok(statx) => Ok(Some((self.key_of(&target, &statx)?, kind_of(&statx)))),
+            Ok(statx) => Ok(Some((self.key_of(&target, &statx)?, statx))),
             Err(Errno::NOENT) => Ok(None),
             Err(errno) => Err(on("statx")(errno)),
         }
     }
+}
+
+/// Opens the entry with exactly this name as a handle, and returns its stat data, too.
+fn open_entry(dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<(OwnedFd, Statx)>> {
+    let fd = match beneath(dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty()) {
+        Ok(fd) => fd,
+        Err(Errno::NOENT) => return Ok(None),
+        Err(errno) => return Err(on("open")(errno)),
+    };
+    let statx = Target::Handle(fd.as_fd()).statx().map_err(on("statx"))?;
+    Ok(Some((fd, statx)))
 }
 
 /// The directory to which a path leads without its last component.

@@ -267,7 +267,7 @@ impl Owner<'_> {
 
     /// Metadata of a stream. Most of it is that of its file.
     fn stat(&self, stream: &Stream) -> VfsResult<FileStat> {
-        let file = self.volume.stat(&self.target())?.ok_or(VfsError::NotAFile)?;
+        let file = self.volume.stat(&self.target(), self.key)?.ok_or(VfsError::NotAFile)?;
         let StreamInfo { len, allocated, .. } = self.info(stream)?;
         Ok(FileStat {
             key: self.key_of(stream),
