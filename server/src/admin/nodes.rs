@@ -46,7 +46,7 @@ pub(super) fn fence(
     }
     let life = record.life(node);
     let (ended, detail) = match &record.status {
-        NodeStatus::Ended(NodeEnd::Fenced(proof)) => (true, proof_of(proof)),
+        NodeStatus::Ended(NodeEnd::Fenced(proof)) => (true, proof_of(proof, &record.identity)),
         NodeStatus::Ended(NodeEnd::Left) => (true, "it left in order".to_owned()),
         NodeStatus::Suspected { fencer } => (false, awaited(record, *fencer)),
         NodeStatus::Live => (false, "it is about to be suspected".to_owned()),

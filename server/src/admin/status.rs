@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_cluster::command::FenceProof;
+use holdfast_cluster::command::{FenceProof, NodeIdentity};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
@@ -164,7 +164,9 @@ fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
     let (standing, detail) = match &record.status {
         NodeStatus::Live => (Standing::Live, String::new()),
         NodeStatus::Suspected { fencer } => (Standing::Suspected, awaited(record, *fencer)),
-        NodeStatus::Ended(NodeEnd::Fenced(proof)) => (Standing::Fenced, proof_of(proof)),
+        NodeStatus::Ended(NodeEnd::Fenced(proof)) => {
+            (Standing::Fenced, proof_of(proof, &record.identity))
+        }
         NodeStatus::Ended(NodeEnd::Left) => (Standing::Left, String::new()),
     };
     let life = record.life(id);
@@ -200,7 +202,7 @@ pub(super) fn awaited(record: &NodeRecord, fencer: NodeId) -> String {
     }
 }
 
-pub(super) fn proof_of(proof: &FenceProof) -> String {
+pub(super) fn proof_of(proof: &FenceProof, identity: &NodeIdentity) -> String {
     match proof {
         FenceProof::ProcessEnded { pid, lock_dropped: true } => {
             format!("process {pid} has ended and its lock has dropped")
@@ -208,6 +210,9 @@ pub(super) fn proof_of(proof: &FenceProof) -> String {
         FenceProof::ProcessEnded { pid, lock_dropped: false } => format!("process {pid} has ended"),
         FenceProof::Rejoined => "it joined again".to_owned(),
         FenceProof::HostRebooted => "its host has booted since".to_owned(),
+        FenceProof::Command { .. } if identity.watchdog_seconds > 0 => {
+            "by a fence method or its watchdog device".to_owned()
+        }
         FenceProof::Command { exit_status } => format!("fence command, exit status {exit_status}"),
         FenceProof::LeaseOver => "without a proof: its lease was over".to_owned(),
     }
@@ -228,6 +233,7 @@ fn fencing_of(record: &FenceRecord) -> pb::Fencing {
             fencing.lock_dropped_micros = micros(end.lock_dropped);
         }
         FenceMeans::HostRebooted => fencing.set_means(Means::HostRebooted),
+        FenceMeans::Watchdog { .. } => fencing.set_means(Means::Watchdog),
         FenceMeans::Command(proof) => {
             fencing.set_means(Means::Command);
             fencing.command = Some(pb::FenceCommandRun {

@@ -77,6 +77,19 @@ const EXAMPLE: &str = r#"A configuration file:
                                    # the command, for storage that can write
                                    # after a process has ended (FUSE, NFS)
 
+  [fence.agent]                    # in place of a command: an agent of Pacemaker
+  name = "fence_redfish"           # turns hosts off; see docs/fence-agents.md
+  parameters = { username = "fence" }
+  secret_files = { password = "/etc/holdfast/redfish-password" }
+  power_on = true                  # default: a fenced host is turned on again
+  [[fence.agent.host]]             # one for each host; overrides the above
+  address = "192.0.2.1"            # that of its cluster.listen
+  parameters = { ip = "bmc1.example.org" }
+
+  [fence.watchdog]                 # optional: resets this host when its node has
+  device = "/dev/watchdog0"        # lost its lease; see docs/watchdog.md
+  timeout_seconds = 10             # default; 3 to 120
+
   [addresses]                      # optional: for `holdfast address`
   interface = "eth0"               # needs CAP_NET_ADMIN and CAP_NET_RAW
 
@@ -159,6 +172,7 @@ fn is_for_this_host(config: &NodeConfig) -> bool {
 async fn fence_problems(config: &NodeConfig) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
     let context = FenceContext {
         own: config.id,
+        own_address: config.peer_listen.ip(),
         process: LifeStamp::of_this_process()?,
         // Only fencing itself needs the id, and the cluster may not exist yet.
         cluster: Guid::ZERO,

@@ -27,6 +27,7 @@ fn certificate(fencing: &pb::Fencing) -> String {
             run.exit_status
         ),
         (Means::HostRebooted, _) => "its host has booted since".to_owned(),
+        (Means::Watchdog, _) => "waited until its watchdog device must have reset it".to_owned(),
         _ => format!(
             "killed {}, exit seen {}, lock dropped {}",
             after(asked, fencing.killed_micros),
@@ -82,6 +83,7 @@ pub fn certificate_json(fencing: &pb::Fencing) -> Json {
         Means::Process => "process",
         Means::HostRebooted => "host_rebooted",
         Means::Command => "command",
+        Means::Watchdog => "watchdog",
     };
     let command = fencing.command.as_ref().map_or(Json::Null, |run| {
         Json::Record(vec![

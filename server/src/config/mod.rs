@@ -29,10 +29,14 @@ use holdfast_proto::types::{NodeId, VolumeId};
 
 use crate::input::{self, InputError, SizeLimit};
 use crate::vfs::SnapshotPattern;
-pub use fence::{FenceCommand, FenceMethod, FenceSettings, FenceUse, VolumeFence};
+pub use fence::{
+    AgentParameters, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse, VolumeFence,
+    WatchdogSettings,
+};
 pub use metrics::MetricsSettings;
 pub use problem::{ConfigError, Problem};
 use reader::{Document, Section};
+pub use suggestion::nearest;
 pub use timers::Timers;
 pub use witness::WitnessSettings;
 

@@ -304,6 +304,23 @@ impl Value<'_> {
         list.iter().map(|entry| word(entry.get_ref())).collect()
     }
 
+    /// Text, a whole number or a flag, as text. True is 1, and false is 0.
+    pub fn scalar(&self) -> Result<String, String> {
+        match self.0 {
+            DeValue::Boolean(flag) => Ok(u8::from(*flag).to_string()),
+            DeValue::Integer(_) => self.number(0..=u64::MAX).map(|number| number.to_string()),
+            _ => self.text(),
+        }
+    }
+
+    /// The names and values of a table whose names are not known in advance.
+    pub fn entries(&self) -> Result<Vec<(&str, Value<'_>)>, String> {
+        let Some(table) = self.0.as_table() else {
+            return Err(format!("{} is not a table: {{ name = \"value\" }}", self.kind()));
+        };
+        Ok(table.iter().map(|(name, value)| (&**name.get_ref(), Value(value.get_ref()))).collect())
+    }
+
     fn kind(&self) -> String {
         format!("this {}", self.0.type_str())
     }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::faults::OwnProcess;
 use super::storage::{Storage, Unserved, Volumes};
 use super::systemd::Reports;
-use super::{Held, identity, process};
+use super::{Held, identity, process, watchdog_device};
 use crate::admin::monitoring::{self, LogTimes};
 use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
 use crate::auth::{NameService, SystemKerberos, Winbind};
@@ -31,7 +31,7 @@ use crate::host::certificates::{
     CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
 };
 use crate::host::clock::HostClock;
-use crate::host::fence::{FenceContext, FenceLog, NodeFencer, start_watchdog};
+use crate::host::fence::{FenceContext, FenceLog, NodeFencer, WatchdogFeeder, start_watchdog};
 use crate::host::folder::NodeFolder;
 use crate::host::random::HostRandom;
 use crate::node::Node;
@@ -126,13 +126,12 @@ pub async fn run(
         ended => return end_unserved(&joined.member, ended).await,
     };
     let node = joined.server(volumes);
-    let lease = joined.member.node_lease().clone();
-    start_watchdog(lease, node.gate.operations(), joined.clock.clone())?;
+    let feeder = joined.start_watchdogs(&node).await?;
     let _keeper = follow_domain(&node, &held.folder);
     let listen = &config.smb_listen;
     let incarnation = Incarnation::begin(node.clone(), &peers, started.effects, listen, floating);
     let serving = Serving::new(config, &node, incarnation);
-    joined.serve(&node, &serving, &storage, asked_to_end, admin).await
+    joined.serve(&node, &serving, &storage, feeder, asked_to_end, admin).await
 }
 
 fn admin_service(
@@ -240,12 +239,25 @@ impl Joined<'_> {
         node
     }
 
+    /// Starts the watchdog of this process, and arms the device of the host. A node that cannot arm it leaves.
+    async fn start_watchdogs(&self, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
+        let lease = self.member.node_lease().clone();
+        start_watchdog(lease, node.gate.operations(), self.clock.clone())?;
+        let armed = watchdog_device::arm(self.config, node);
+        if armed.is_err() {
+            leave(&self.member).await;
+            self.member.shutdown().await;
+        }
+        armed
+    }
+
     /// Serves clients until the node is asked to end, is removed, or cannot go on.
     async fn serve(
         &self,
         node: &Arc<Node>,
         serving: &Serving,
         storage: &Arc<Storage>,
+        feeder: Option<WatchdogFeeder>,
         asked_to_end: Pin<&mut impl Future<Output = ()>>,
         admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
     ) -> Result<Ended, Error> {
@@ -261,6 +273,7 @@ impl Joined<'_> {
             () = node.service.retired() => {
                 tracing::info!("removed from the cluster: nothing is left to do here");
                 member.shutdown().await;
+                watchdog_device::disarm(feeder, self.config, node).await;
                 return Ok(Ended::Asked);
             }
             ended = admin => Err(admin_ended(ended)),
@@ -268,6 +281,7 @@ impl Joined<'_> {
         };
         collecting.abort();
         end(serving, member).await;
+        watchdog_device::disarm(feeder, self.config, node).await;
         why
     }
 }
@@ -450,6 +464,7 @@ fn fencer(
 ) -> Arc<NodeFencer> {
     let context = FenceContext {
         own: config.id,
+        own_address: config.peer_listen.ip(),
         process: held.stamp.clone(),
         cluster: cluster_id,
         volume: None,

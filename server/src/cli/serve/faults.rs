@@ -43,6 +43,7 @@ impl FaultPort for OwnProcess {
             let proven = match &record.means {
                 FenceMeans::Process(end) => end.lock_dropped?,
                 FenceMeans::Command(proof) => proof.ended,
+                FenceMeans::Watchdog { ended } => *ended,
                 FenceMeans::HostRebooted => return None,
             };
             Some(FencedNode { node: record.life.node, asked: record.asked, proven })

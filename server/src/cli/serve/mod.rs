@@ -9,6 +9,7 @@ mod faults;
 mod process;
 mod storage;
 mod systemd;
+mod watchdog_device;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -24,7 +25,7 @@ use assembly::Ended;
 
 use crate::cli::CommandResult;
 use crate::cli::node_selector::ConfigFile;
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, WatchdogSettings};
 use crate::host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
 use crate::host::random::HostRandom;
 use crate::vfs::local::CALLS_MAX;
@@ -156,7 +157,11 @@ fn identity(config: &NodeConfig, held: &Held) -> NodeIdentity {
         fenced_by_command: all,
         volumes_by_command: some.collect(),
         storage_clients: Vec::new(),
-        watchdog_seconds: 0,
+        watchdog_seconds: config
+            .fence
+            .watchdog
+            .as_ref()
+            .map_or(0, WatchdogSettings::timeout_seconds),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The sections `[fence]` and `[volume.fence]`: the method by which nodes are cut off from the storage.
 
+mod agent;
 mod command;
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,18 +10,21 @@ use std::time::Duration;
 use holdfast_proto::types::VolumeId;
 
 use super::reader::Section;
+pub use agent::{AgentParameters, FenceAgent};
 pub use command::FenceCommand;
+pub use watchdog::WatchdogSettings;
 
 /// Timeout of one attempt to fence, if none is configured.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<u64> = 1..=600;
 /// The settings and subsections that select a method. A section has at most one of them.
-const METHOD_KEYS: &[&str] = &["command"];
+const METHOD_KEYS: &[&str] = &["command", "agent"];
 
 /// What cuts a node off from the storage, or its host from power.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FenceMethod {
     Command(FenceCommand),
+    Agent(FenceAgent),
 }
 
 impl FenceMethod {
@@ -27,26 +32,26 @@ impl FenceMethod {
     pub fn timeout(&self) -> Duration {
         match self {
             FenceMethod::Command(command) => command.timeout,
+            FenceMethod::Agent(agent) => agent.command.timeout,
         }
     }
 
     /// Reads the method that `key`, one of [`METHOD_KEYS`], selects.
     fn read(section: &Section<'_>, key: &'static str, timeout: Duration) -> Option<FenceMethod> {
-        FenceCommand::read(section, key, timeout).map(FenceMethod::Command)
+        match key {
+            "agent" => FenceAgent::read(&section.section(key), timeout).map(FenceMethod::Agent),
+            _ => FenceCommand::read(section, key, timeout).map(FenceMethod::Command),
+        }
     }
 
     /// The section `table` with this method.
     fn to_toml(&self, table: &str, used: FenceUse) -> String {
-        let used = match used {
-            FenceUse::Process => "process",
-            FenceUse::Command => "command",
-        };
-        let seconds = self.timeout().as_secs();
-        let common = format!("timeout_seconds = {seconds}\nuse = \"{used}\"\n");
+        let common = format!("timeout_seconds = {}\n{}", self.timeout().as_secs(), used.to_toml());
         match self {
             FenceMethod::Command(command) => {
                 format!("[{table}]\n{}{common}", command.to_toml("command"))
             }
+            FenceMethod::Agent(agent) => format!("[{table}]\n{common}{}", agent.to_toml(table)),
         }
     }
 }
@@ -59,6 +64,15 @@ pub enum FenceUse {
     Process,
     /// The method for every node.
     Command,
+}
+
+impl FenceUse {
+    fn to_toml(self) -> &'static str {
+        match self {
+            FenceUse::Process => "use = \"process\"\n",
+            FenceUse::Command => "use = \"command\"\n",
+        }
+    }
 }
 
 /// How nodes are cut off from a volume that has a fence method of its own.
@@ -76,6 +90,8 @@ pub struct FenceSettings {
     pub used: FenceUse,
     /// Volumes with a fence method of their own.
     pub apart: BTreeMap<VolumeId, VolumeFence>,
+    /// Resets this host when the node has lost its lease. Other nodes rely on it where no method brings a proof.
+    pub watchdog: Option<WatchdogSettings>,
 }
 
 impl FenceSettings {
@@ -87,6 +103,7 @@ impl FenceSettings {
 
     /// Reads the section `[fence]`. Missing settings have their default.
     pub(super) fn read(section: &Section<'_>) -> Option<FenceSettings> {
+        let watchdog = WatchdogSettings::read(section);
         let SectionContent { method, used } = read(section)?;
         if method.is_none() {
             let needs = "there is no command that it could be about: add command = \
@@ -94,11 +111,12 @@ impl FenceSettings {
             if !section.absent("timeout_seconds") {
                 section.wrong("timeout_seconds", needs);
             }
-            if used == Some(FenceUse::Command) {
+            if used == Some(FenceUse::Command) && section.absent("watchdog") {
                 section.wrong("use", needs);
             }
         }
-        Some(FenceSettings { method, used: used.unwrap_or_default(), apart: BTreeMap::new() })
+        let used = used.unwrap_or_default();
+        Some(FenceSettings { method, used, apart: BTreeMap::new(), watchdog })
     }
 
     /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
@@ -114,10 +132,14 @@ impl FenceSettings {
         self.apart.insert(volume, VolumeFence { method, used: used.unwrap_or(self.used) });
     }
 
-    /// The section `[fence]`. Empty if there is no method.
+    /// The section `[fence]`. Empty if there is neither a method nor a watchdog.
     pub(super) fn to_toml(&self) -> String {
-        let Some(method) = &self.method else { return String::new() };
-        format!("\n{}", method.to_toml("fence", self.used))
+        let watchdog = self.watchdog.as_ref().map(WatchdogSettings::to_toml).unwrap_or_default();
+        match &self.method {
+            Some(method) => format!("\n{}{watchdog}", method.to_toml("fence", self.used)),
+            None if watchdog.is_empty() => String::new(),
+            None => format!("\n[fence]\n{}{watchdog}", self.used.to_toml()),
+        }
     }
 
     /// The section `[volume.fence]` of a volume. Empty if the volume has none.
@@ -178,6 +200,7 @@ mod tests {
     fn command_of(method: &FenceMethod) -> &FenceCommand {
         match method {
             FenceMethod::Command(command) => command,
+            other => panic!("{other:?} is no command"),
         }
     }
 

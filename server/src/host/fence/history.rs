@@ -35,6 +35,8 @@ pub enum FenceMeans {
     HostRebooted,
     /// The site's fence command has succeeded.
     Command(CommandProof),
+    /// By the time `ended`, the watchdog device must have reset the host.
+    Watchdog { ended: Duration },
 }
 
 /// Times of the end of a process.
@@ -109,7 +111,7 @@ impl FenceLog {
             FenceMeans::Command(proof) => {
                 self.failures.lock().remove(&(record.life, proof.volume));
             }
-            FenceMeans::Process(_) | FenceMeans::HostRebooted => {
+            FenceMeans::Process(_) | FenceMeans::HostRebooted | FenceMeans::Watchdog { .. } => {
                 self.failures.lock().retain(|(life, _), _| *life != record.life);
             }
         }

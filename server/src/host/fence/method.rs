@@ -1,5 +1,6 @@
 //! What all fence methods have in common, and the choice between them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -7,6 +8,7 @@ use holdfast_cluster::command::{NodeIdentity, NodeLife};
 use holdfast_cluster::ports::{Clock, FenceError};
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 
+use super::agent::AgentFencer;
 use super::command::CommandFencer;
 use super::history::FenceLog;
 use crate::config::FenceMethod;
@@ -15,6 +17,9 @@ use crate::host::folder::LifeStamp;
 /// Carries out one [`FenceMethod`].
 #[async_trait]
 pub trait MethodFencer: Send + Sync {
+    /// Called when an incarnation of another node has joined, so that [`MethodFencer::check`] can cover it.
+    fn prepare(&self, _life: NodeLife, _identity: &NodeIdentity) {}
+
     /// Succeeds only if the incarnation can no longer write to the storage. Several nodes may call this for the same
     /// incarnation, at the same time and repeatedly.
     async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError>;
@@ -30,6 +35,8 @@ pub trait MethodFencer: Send + Sync {
 #[derive(Clone)]
 pub struct FenceContext {
     pub own: NodeId,
+    /// The address at which other nodes reach this host.
+    pub own_address: IpAddr,
     pub process: LifeStamp,
     pub cluster: Guid,
     /// The only volume that the method concerns. `None`: all volumes without a method of their own.
@@ -49,5 +56,6 @@ impl FenceContext {
 pub(super) fn build(method: &FenceMethod, context: FenceContext) -> Arc<dyn MethodFencer> {
     match method {
         FenceMethod::Command(command) => Arc::new(CommandFencer::new(command.clone(), context)),
+        FenceMethod::Agent(agent) => Arc::new(AgentFencer::new(agent, context)),
     }
 }

@@ -1,6 +1,8 @@
 //! Fencing. Other nodes make sure that a node can do no more, and the node's own watchdog does, too.
 
 #[cfg(not(madsim))]
+mod agent;
+#[cfg(not(madsim))]
 mod command;
 #[cfg(not(madsim))]
 mod history;
@@ -11,6 +13,8 @@ mod node_fencer;
 #[cfg(not(madsim))]
 mod same_host;
 pub mod watchdog;
+#[cfg(not(madsim))]
+mod watchdog_device;
 
 #[cfg(not(madsim))]
 pub(crate) use crate::host::process::{Process, Signal};
@@ -28,3 +32,5 @@ pub use node_fencer::NodeFencer;
 pub use same_host::SameHostFencer;
 #[cfg(not(madsim))]
 pub use watchdog::{LAST_WORDS, start_watchdog};
+#[cfg(not(madsim))]
+pub use watchdog_device::WatchdogFeeder;

@@ -8,12 +8,13 @@ use async_trait::async_trait;
 use holdfast_cluster::command::{FenceProof, NodeIdentity, NodeLife};
 use holdfast_cluster::ports::{Clock, FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::history::FenceLog;
 use super::method::{self, FenceContext, MethodFencer};
 use super::same_host::SameHostFencer;
-use crate::config::{FenceSettings, FenceUse};
+use super::watchdog_device::{self, WatchdogFencer};
+use crate::config::{FenceSettings, FenceUse, WatchdogSettings};
 
 /// How often the fence methods are checked while they work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -28,6 +29,8 @@ pub struct NodeFencer {
     apart: BTreeMap<VolumeId, Way>,
     /// All volumes that this node knows.
     volumes: BTreeSet<VolumeId>,
+    watchdog: WatchdogFencer,
+    own_watchdog: Option<WatchdogSettings>,
     clock: Arc<dyn Clock>,
     log: Arc<FenceLog>,
 }
@@ -53,9 +56,11 @@ impl NodeFencer {
             (*volume, Way { method: Some(build(&own.method, Some(*volume))), used: own.used })
         });
         let apart = apart.collect();
+        let watchdog = WatchdogFencer::new(context.clone());
+        let own_watchdog = settings.watchdog.clone();
         let FenceContext { process, clock, log, .. } = context;
         let same_host = SameHostFencer::new(process.boot_id, clock.clone(), log.clone());
-        NodeFencer { same_host, common, apart, volumes, clock, log }
+        NodeFencer { same_host, common, apart, volumes, watchdog, own_watchdog, clock, log }
     }
 
     /// Why methods could not fence a node now, with the remedies. Empty if all of them could.
@@ -69,6 +74,8 @@ impl NodeFencer {
                 problems.push(prefix + &problem);
             }
         }
+        problems
+            .extend(self.own_watchdog.as_ref().and_then(|own| watchdog_device::check(own).err()));
         problems
     }
 
@@ -135,6 +142,10 @@ fn demands_command(identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {
 impl Fencer for NodeFencer {
     fn prepare(&self, life: NodeLife, identity: &NodeIdentity) {
         self.same_host.prepare(life, identity);
+        let ways = std::iter::once(&self.common).chain(self.apart.values());
+        for method in ways.filter_map(|way| way.method.as_ref()) {
+            method.prepare(life, identity);
+        }
     }
 
     async fn ended(&self, life: NodeLife, identity: &NodeIdentity) {
@@ -162,7 +173,8 @@ impl Fencer for NodeFencer {
         let kills = way.used == FenceUse::Process
             && !demands_command(identity, volumes)
             && self.same_host.can_tell(identity);
-        way.method.is_some() && !kills && !self.same_host.has_rebooted_since(identity)
+        let has_means = way.method.is_some() || self.watchdog.covers(identity);
+        has_means && !kills && !self.same_host.has_rebooted_since(identity)
     }
 
     async fn fence(
@@ -173,11 +185,24 @@ impl Fencer for NodeFencer {
     ) -> Result<FenceProof, FenceError> {
         let own = self.own(volumes);
         let way = own.map_or(&self.common, |(_, way)| way);
+        let begun = Instant::now();
         let tried = self.try_once(life, identity, volumes, way).await;
-        if let Err(FenceError::NotMine(_, why) | FenceError::NoProof(_, why)) = &tried {
+        let Err(FenceError::NotMine(_, why) | FenceError::NoProof(_, why)) = &tried else {
+            return tried;
+        };
+        // Only then has the caller recorded the attempt in the log, which revokes the lease until this call returns.
+        let is_lease_revoked =
+            self.may_leave_running(identity, volumes) && !self.watchdog.is_own_node(life);
+        let awaits_watchdog = is_lease_revoked && self.watchdog.covers(identity);
+        if way.method.is_some() || !awaits_watchdog {
             let volume = own.map(|(volume, _)| volume);
             self.log.add_failure(life, volume, self.clock.wall(), why.clone());
         }
-        tried
+        if !awaits_watchdog {
+            return tried;
+        }
+        self.watchdog.await_reset(life, identity, begun).await;
+        // The log has one kind of proof for everything that cuts a node off from outside.
+        Ok(FenceProof::Command { exit_status: 0 })
     }
 }

@@ -8,7 +8,7 @@
 //! that it must be idempotent. Within this process, only one run at a time concerns an incarnation,
 //! and none follows after a proof.
 
-mod run;
+pub(super) mod run;
 #[cfg(test)]
 mod tests;
 

@@ -2,12 +2,15 @@
 
 use std::convert::Infallible;
 use std::fmt;
+use std::fs::File;
 use std::io::{self, pipe};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
@@ -25,7 +28,7 @@ const REST_WAIT: Duration = Duration::from_millis(100);
 
 /// How a program ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum CommandEnd {
+pub(in crate::host::fence) enum CommandEnd {
     Exited(i32),
     /// Ended by a signal that Holdfast did not send.
     Killed(i32),
@@ -49,15 +52,22 @@ impl fmt::Display for CommandEnd {
 }
 
 /// Output of a program, from standard output and standard error together.
-#[derive(Debug, Default)]
-pub(super) struct Output {
+#[derive(Debug)]
+pub(in crate::host::fence) struct Output {
+    /// The most bytes that are kept.
+    limit: usize,
     kept: Vec<u8>,
     dropped: u64,
 }
 
 impl Output {
+    /// The whole output. `None` if some of it was dropped.
+    pub(in crate::host::fence) fn complete_text(&self) -> Option<String> {
+        (self.dropped == 0).then(|| String::from_utf8_lossy(&self.kept).into_owned())
+    }
+
     fn take(&mut self, said: &[u8]) {
-        let kept = said.len().min(OUTPUT_MAX - self.kept.len());
+        let kept = said.len().min(self.limit - self.kept.len());
         self.kept.extend_from_slice(&said[..kept]);
         self.dropped += (said.len() - kept) as u64;
     }
@@ -79,8 +89,33 @@ pub(super) async fn run(
     command: &FenceCommand,
     environment: &[(&str, String)],
 ) -> (CommandEnd, Output) {
-    let mut output = Output::default();
-    let (mut group, mut said) = match start(command, environment) {
+    run_to_end(command, start(command, environment, Stdio::null()), OUTPUT_MAX).await
+}
+
+/// Like [`run`], with `input` on standard input in place of environment variables.
+pub(in crate::host::fence) async fn run_with_input(
+    command: &FenceCommand,
+    input: &[u8],
+    output_limit: usize,
+) -> (CommandEnd, Output) {
+    let started = memory_file(input).and_then(|input| start(command, &[], input.into()));
+    run_to_end(command, started, output_limit).await
+}
+
+/// Unlike a pipe, a file in memory cannot block its writer.
+fn memory_file(content: &[u8]) -> io::Result<File> {
+    let file = File::from(memfd_create("fence-input", MemfdFlags::CLOEXEC)?);
+    file.write_all_at(content, 0)?;
+    Ok(file)
+}
+
+async fn run_to_end(
+    command: &FenceCommand,
+    started: io::Result<(Group, Receiver)>,
+    output_limit: usize,
+) -> (CommandEnd, Output) {
+    let mut output = Output { limit: output_limit, kept: Vec::new(), dropped: 0 };
+    let (mut group, mut said) = match started {
         Ok(started) => started,
         Err(error) => return (CommandEnd::NotRun(error.to_string()), output),
     };
@@ -105,7 +140,11 @@ pub(super) async fn run(
     (end, output)
 }
 
-fn start(command: &FenceCommand, environment: &[(&str, String)]) -> io::Result<(Group, Receiver)> {
+fn start(
+    command: &FenceCommand,
+    environment: &[(&str, String)],
+    input: Stdio,
+) -> io::Result<(Group, Receiver)> {
     let (reader, writer) = pipe()?;
     let reader = Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let child = Command::new(&command.program)
@@ -114,7 +153,7 @@ fn start(command: &FenceCommand, environment: &[(&str, String)]) -> io::Result<(
         .env("PATH", SEARCH_PATH)
         .envs(environment.iter().map(|(name, value)| (name, value)))
         .current_dir("/")
-        .stdin(Stdio::null())
+        .stdin(input)
         .stdout(writer.try_clone()?)
         .stderr(writer)
         .process_group(0)

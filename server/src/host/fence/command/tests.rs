@@ -30,6 +30,7 @@ fn script(text: &str, file: &Path) -> FenceCommand {
 fn context() -> FenceContext {
     FenceContext {
         own: NodeId(1),
+        own_address: [127, 0, 0, 1].into(),
         process: LifeStamp::of_this_process().unwrap(),
         cluster: Guid([5; 16]),
         volume: None,

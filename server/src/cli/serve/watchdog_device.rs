@@ -1,0 +1,57 @@
+//! Arms the host's watchdog device before a node serves, and disarms it at an orderly end.
+
+use std::fs::File;
+use std::io;
+use std::sync::atomic::Ordering;
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::assembly::Error;
+use crate::config::NodeConfig;
+use crate::host::fence::WatchdogFeeder;
+use crate::node::Node;
+
+/// Arms the configured device, if there is one. The node has joined, and serves no client yet.
+pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {
+    let Some(settings) = &config.fence.watchdog else { return Ok(None) };
+    let lease = node.cluster.node_lease().clone();
+    let feeder = WatchdogFeeder::arm(settings, lease, node.clock.clone()).map_err(|error| {
+        let remedy = match error.kind() {
+            io::ErrorKind::ResourceBusy => "; stop the other program that uses it, such as systemd",
+            _ => "",
+        };
+        format!("cannot arm the watchdog {}: {error}{remedy}", settings.device.display())
+    })?;
+    Ok(Some(feeder))
+}
+
+/// Disarms the device if the node, which has stopped serving, has no write left on this host. Otherwise the host is
+/// reset, as the other nodes expect.
+pub(super) async fn disarm(feeder: Option<WatchdogFeeder>, config: &NodeConfig, node: &Node) {
+    let (Some(feeder), Some(settings)) = (feeder, &config.fence.watchdog) else { return };
+    // The last nodes of a cluster that is being stopped have no quorum to record that they leave.
+    let has_left = node.cluster.state().has_ended(node.cluster.life());
+    let flushed = match has_left {
+        true => Ok(Ok(())),
+        false => timeout(settings.timeout, flush_volumes(config, node)).await,
+    };
+    let flushed = flushed.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    match flushed.and_then(|()| feeder.disarm()) {
+        Ok(()) => tracing::info!("the watchdog device is disarmed"),
+        Err(error) => {
+            tracing::error!(%error, "the watchdog device stays armed, and will reset this host")
+        }
+    }
+}
+
+async fn flush_volumes(config: &NodeConfig, node: &Node) -> io::Result<()> {
+    node.gate.close();
+    if node.gate.operations().load(Ordering::SeqCst) > 0 {
+        return Err(io::Error::other("storage operations are in flight"));
+    }
+    for path in config.volumes.values().cloned() {
+        spawn_blocking(move || io::Result::Ok(rustix::fs::syncfs(File::open(path)?)?)).await??;
+    }
+    Ok(())
+}
