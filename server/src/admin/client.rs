@@ -462,6 +462,17 @@ impl AdminClient {
         let request = pb::ExamineVolumeRequest { volume };
         Ok(self.stub.examine_volume(request).await?.into_inner().findings)
     }
+
+    /// What the node's examination of a volume is doing. Empty if none runs, or if the node is too old to report it.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    pub async fn examination_activity(&mut self, volume: u64) -> Result<String, AdminError> {
+        match self.stub.show_examination(pb::ExamineVolumeRequest { volume }).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(String::new()),
+            reply => Ok(reply?.into_inner().activity),
+        }
+    }
 }
 
 /// The warning about an answer without a quorum. Both times are since 1970.

@@ -74,10 +74,10 @@ fn storage_members(node: &Node) -> impl Iterator<Item = NodeId> + use<> {
     members.filter(|member| member.votes && !member.arbiter).map(|member| member.node)
 }
 
-/// A warning about a node that does not run. The cluster may still have its quorum, but not if
+/// The finding for a node that does not run. The cluster may still have its quorum, but not if
 /// another node is lost.
 fn absent(node: NodeId, how: &str) -> Finding {
-    Finding::ok(format!("node {}: path", node.0), how).warn(
+    Finding::ok(format!("node {}: path", node.0), how).unknown(
         format!("nothing on node {} could be examined", node.0),
         "start it, and run this again",
     )
@@ -125,10 +125,11 @@ fn to_wire(findings: Vec<Finding>) -> pb::Findings {
         check: finding.check,
         level: match finding.level {
             Level::Ok => Wire::Ok,
-            Level::Warn => Wire::Warn,
+            Level::Warn | Level::Unknown => Wire::Warn,
             Level::Fail => Wire::Fail,
         }
         .into(),
+        not_examined: finding.level == Level::Unknown,
         figure: finding.figure,
         reason: finding.reason,
         remedy: finding.remedy,
@@ -140,6 +141,7 @@ fn to_wire(findings: Vec<Finding>) -> pb::Findings {
 pub fn from_wire(finding: pb::Finding) -> Finding {
     let level = match finding.level() {
         Wire::Ok => Level::Ok,
+        Wire::Warn if finding.not_examined => Level::Unknown,
         Wire::Warn => Level::Warn,
         Wire::Fail => Level::Fail,
     };
@@ -194,8 +196,12 @@ mod tests {
 
     #[test]
     fn findings_round_trip() {
-        let found = Finding::ok("a", "1").fail("b", "c");
-        let wire = to_wire(vec![found.clone()]).findings.remove(0);
-        assert_eq!(from_wire(wire), found);
+        let good = Finding::ok("a", "1");
+        for found in
+            [good.clone().fail("b", "c"), good.clone().warn("b", "c"), good.unknown("b", "c")]
+        {
+            let wire = to_wire(vec![found.clone()]).findings.remove(0);
+            assert_eq!(from_wire(wire), found);
+        }
     }
 }

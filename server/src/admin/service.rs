@@ -742,6 +742,15 @@ impl Admin for AdminService {
         Ok(Response::new(doctor::examine_peers(node, path_limits).await))
     }
 
+    async fn show_examination(
+        &self,
+        request: Request<pb::ExamineVolumeRequest>,
+    ) -> Result<Response<pb::ExaminationProgress>, Status> {
+        let activity =
+            self.membership()?.node.coherence.activity(VolumeId(request.get_ref().volume));
+        Ok(Response::new(pb::ExaminationProgress { activity: activity.unwrap_or_default() }))
+    }
+
     async fn examine_volume(
         &self,
         request: Request<pb::ExamineVolumeRequest>,

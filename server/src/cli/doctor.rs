@@ -1,30 +1,43 @@
 //! `holdfast doctor`: whether this host and the cluster can keep what clients are promised.
 
+mod progress;
+
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
+use tokio::time::sleep;
 
 use super::json::Json;
 use super::node_selector::ConfigFile;
-use crate::admin::{AdminClient, AdminError, finding_from_wire};
+use crate::admin::{AdminClient, AdminError, finding_from_wire, pb};
 use crate::cli::dev;
 use crate::config::NodeConfig;
 use crate::doctor::{Finding, Level, domain, host, reach, verdict};
 use crate::host::clock::HostClock;
 use crate::host::folder::NodeFolder;
+use progress::ProgressPrinter;
+
+/// How often the node is asked what its examination is doing.
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Stands for no timeout: an examination takes as long as the storage does.
+const EXAMINATION_WAIT: Duration = Duration::from_secs(365 * 24 * 3600);
+const EXIT_NOT_EXAMINED: u8 = 3;
 
 pub const LONG_ABOUT: &str = "Test clocks, disks, the network, and whether nodes see the same storage.\n\n\
     Without a running node, this tests the host: the clock that limits node leases, the disk of the node's log (how \
     long a sync takes, and whether it is too fast to be true), and each volume.\n\n\
     With a running node, it also measures the connections to all other nodes. Each other node then tests every volume \
     together with this one: what one node creates, writes, renames, removes or locks, the other must see at once. The \
-    test uses a hidden folder of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working.\n\n\
+    test uses a hidden folder of the volume (.holdfast-doctor), which is empty afterwards. Clients can go on working. \
+    The test takes as long as the storage needs; every 5 s, its progress goes to standard error.\n\n\
     Run this on every host, because each has its own disks and clock.";
 
 pub const AFTER_HELP: &str = "Exit status:\n  \
-    0  no test failed; there may be warnings\n  \
+    0  every test has passed; there may be warnings\n  \
     1  a test failed\n  \
-    2  nothing could be tested: wrong arguments or configuration file\n\n\
+    2  nothing could be tested: wrong arguments or configuration file\n  \
+    3  no test failed, but some could not be run (UNKNOWN), as when a node is down\n\n\
     Example:\n  holdfast doctor --config node1.toml";
 
 /// What to examine.
@@ -40,8 +53,7 @@ pub struct DoctorArguments {
     trials: bool,
 }
 
-/// Runs the command. Returns 0 if nothing failed, 1 if something failed, and 2 if nothing could be
-/// tested.
+/// Runs the command, and returns an exit status of [`AFTER_HELP`].
 pub fn run(arguments: &DoctorArguments) -> ExitCode {
     match judge(arguments) {
         Ok((config, findings)) => {
@@ -50,15 +62,20 @@ pub fn run(arguments: &DoctorArguments) -> ExitCode {
             } else {
                 print!("{}", text(&config, &findings));
             }
-            match verdict(&findings) {
-                Level::Ok | Level::Warn => ExitCode::SUCCESS,
-                Level::Fail => ExitCode::FAILURE,
-            }
+            ExitCode::from(exit_status(&findings))
         }
         Err(error) => {
             eprintln!("holdfast: {error}");
             ExitCode::from(2)
         }
+    }
+}
+
+fn exit_status(findings: &[Finding]) -> u8 {
+    match verdict(findings) {
+        Level::Ok | Level::Warn => 0,
+        Level::Fail => 1,
+        Level::Unknown => EXIT_NOT_EXAMINED,
     }
 }
 
@@ -68,20 +85,21 @@ fn judge(arguments: &DoctorArguments) -> Result<Judged, Box<dyn std::error::Erro
     let config = arguments.config.load()?;
     let trials = arguments.trials || config.folder.parent().is_some_and(dev::is_dev_folder);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let progress = ProgressPrinter::start("disks and volumes of this host")?;
     let findings = runtime.block_on(async {
         let mut findings = host::examine(&config, trials).await;
-        findings.extend(examine_cluster(&config).await);
+        findings.extend(examine_cluster(&config, &progress).await);
         findings
     });
     Ok((config, findings))
 }
 
 /// Examines what needs a running node on this host.
-async fn examine_cluster(config: &NodeConfig) -> Vec<Finding> {
+async fn examine_cluster(config: &NodeConfig, progress: &ProgressPrinter) -> Vec<Finding> {
     let folder = NodeFolder::at(&config.folder);
     let wait = host::answer_wait(config);
     match AdminClient::connect_for(&folder, wait).await {
-        Ok(mut client) => match with_node(&mut client, config).await {
+        Ok(mut client) => match with_node(&mut client, config, progress).await {
             Ok(findings) => findings,
             Err(error) => vec![
                 Finding::ok("cluster", format!("node {} gave no answer", config.id.0))
@@ -90,7 +108,7 @@ async fn examine_cluster(config: &NodeConfig) -> Vec<Finding> {
         },
         // The node may be running, but this user may not ask it.
         Err(error @ AdminError::Foreign { .. }) => {
-            vec![Finding::ok("cluster", format!("node {} was not asked", config.id.0)).warn(
+            vec![Finding::ok("cluster", format!("node {} was not asked", config.id.0)).unknown(
                 format!("what needs other nodes was not examined: {error}"),
                 "run this as that user, or as root",
             )]
@@ -102,11 +120,14 @@ async fn examine_cluster(config: &NodeConfig) -> Vec<Finding> {
 async fn with_node(
     client: &mut AdminClient,
     config: &NodeConfig,
+    progress: &ProgressPrinter,
 ) -> Result<Vec<Finding>, AdminError> {
+    progress.set("connections to the other nodes");
     let mut findings = client.examine_peers().await?;
     for volume in config.volumes.keys() {
-        findings.extend(client.examine_volume(volume.0).await?);
+        findings.extend(examine_volume(client, config, volume.0, progress).await?);
     }
+    progress.set("domain");
     let mut findings: Vec<Finding> = findings.into_iter().map(finding_from_wire).collect();
     // A node of an older version knows no domains.
     if let Ok(domain) = client.domain().await
@@ -118,12 +139,43 @@ async fn with_node(
     Ok(findings)
 }
 
+/// Waits for the examination of a volume as long as the node reports on it.
+async fn examine_volume(
+    client: &mut AdminClient,
+    config: &NodeConfig,
+    volume: u64,
+    progress: &ProgressPrinter,
+) -> Result<Vec<pb::Finding>, AdminError> {
+    let folder = NodeFolder::at(&config.folder);
+    let mut examiner = AdminClient::connect_for(&folder, EXAMINATION_WAIT).await?;
+    progress.set(&format!("volume {volume}"));
+    let follow = async {
+        loop {
+            sleep(PROGRESS_POLL_INTERVAL).await;
+            match client.examination_activity(volume).await {
+                Ok(activity) if activity.is_empty() => {}
+                Ok(activity) => progress.set(&format!("volume {volume}: {activity}")),
+                Err(error) => return error,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        findings = examiner.examine_volume(volume) => findings,
+        error = follow => Err(error),
+    }
+}
+
 async fn without_node(config: &NodeConfig, error: &AdminError) -> Vec<Finding> {
-    let mut findings =
-        vec![Finding::ok("cluster", format!("node {} does not run here", config.id.0)).warn(
-            format!("what needs other nodes was not examined: {error}"),
-            "start it, and run this again",
-        )];
+    let finding = Finding::ok("cluster", format!("node {} does not run here", config.id.0));
+    let reason = format!("what needs other nodes was not examined: {error}");
+    let remedy = "start it, and run this again";
+    // Before the first start, the command tests a host for which there is no cluster yet.
+    let has_run = !NodeFolder::at(&config.folder).log_written().is_zero();
+    let mut findings = vec![match has_run {
+        true => finding.unknown(reason, remedy),
+        false => finding.warn(reason, remedy),
+    }];
     for (node, address) in config.peers.iter().filter(|(node, _)| **node != config.id) {
         findings.push(reach::judge(&reach::probe(*node, *address).await));
     }
@@ -134,6 +186,7 @@ fn word(level: Level) -> &'static str {
     match level {
         Level::Ok => "ok",
         Level::Warn => "warn",
+        Level::Unknown => "UNKNOWN",
         Level::Fail => "FAIL",
     }
 }
@@ -142,11 +195,12 @@ fn word(level: Level) -> &'static str {
 /// applies to several checks is printed once.
 fn text(config: &NodeConfig, findings: &[Finding]) -> String {
     let width = findings.iter().map(|finding| finding.check.chars().count()).max().unwrap_or(0);
+    let level_width = findings.iter().map(|finding| word(finding.level).len()).fold(4, usize::max);
     let mut text = format!("{} (node {})\n", config.name, config.id.0);
     let mut told: Vec<&str> = Vec::new();
     for finding in findings {
         let Finding { check, level, figure, reason, remedy } = finding;
-        text += &format!("{:<4}  {check:<width$}  {figure}\n", word(*level));
+        text += &format!("{:<level_width$}  {check:<width$}  {figure}\n", word(*level));
         if !reason.is_empty() {
             text += &format!("      {reason}\n");
         }
@@ -160,7 +214,12 @@ fn text(config: &NodeConfig, findings: &[Finding]) -> String {
 
 fn summary(findings: &[Finding]) -> String {
     let count = |level| findings.iter().filter(|finding| finding.level == level).count();
-    format!("{} ok, {} warn, {} FAIL\n", count(Level::Ok), count(Level::Warn), count(Level::Fail))
+    let unknown = match count(Level::Unknown) {
+        0 => String::new(),
+        checks => format!(", {checks} UNKNOWN: the examination is incomplete"),
+    };
+    let [ok, warn, fail] = [Level::Ok, Level::Warn, Level::Fail].map(count);
+    format!("{ok} ok, {warn} warn, {fail} FAIL{unknown}\n")
 }
 
 fn json(config: &NodeConfig, findings: &[Finding]) -> Json {
@@ -192,6 +251,22 @@ mod tests {
                     [[cluster.peer]]\nid = 3\naddress = \"127.0.0.1:1\"\n\
                     [[volume]]\nid = 1\npath = \"v\"\n";
         NodeConfig::parse(Path::new("/etc/n.toml"), text).unwrap()
+    }
+
+    #[test]
+    fn what_was_not_examined_is_no_pass() {
+        let data = Finding::ok("volume 1: data", "0 of 0 correct");
+        let mut findings = vec![data.clone().warn("slow", "wait")];
+        assert_eq!(exit_status(&findings), 0);
+        findings.push(data.clone().unknown("not examined", "run this again"));
+        assert_eq!(exit_status(&findings), 3);
+        let shown = text(&config(), &findings);
+        assert!(shown.contains("\nUNKNOWN  volume 1: data"), "{shown}");
+        assert!(shown.ends_with("0 FAIL, 1 UNKNOWN: the examination is incomplete\n"), "{shown}");
+        let shown = json(&config(), &findings).to_string();
+        assert!(shown.contains("\"node3\", \"verdict\": \"UNKNOWN\""), "{shown}");
+        findings.push(data.fail("stale", "mount it again"));
+        assert_eq!(exit_status(&findings), 1);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Judges a file system by its type and options.
 
 use super::finding::Finding;
+use crate::vfs::MountReport;
 pub use crate::vfs::mount_table::{Mount, mount_of};
 
 /// Groups of file systems that are judged alike.
@@ -98,13 +99,6 @@ fn harmful_option(mount: &Mount) -> Option<&'static HarmfulOption> {
     HARMFUL_OPTIONS.iter().find(is_set)
 }
 
-/// True if an NFS mount keeps names and attributes for a while: up to a minute by default.
-fn sees_changes_late(mount: &Mount) -> bool {
-    const NEEDED: [&str; 3] = ["lookupcache=none", "acregmax=0", "acdirmax=0"];
-    let is_set = |needed: &&str| mount.options.iter().any(|option| option == needed);
-    ["nfs", "nfs4"].contains(&mount.kind.as_str()) && !NEEDED.iter().all(is_set)
-}
-
 /// True for file systems that keep writes on the host's disk, and may send them after the host has
 /// booted again.
 fn sends_late(kind: &str) -> bool {
@@ -165,13 +159,6 @@ pub fn judge_volume(what: &str, mount: &Mount, by_command: bool) -> Finding {
             format!("mount it without «{option}» on every host"),
         );
     }
-    if sees_changes_late(mount) {
-        return finding.warn(
-            "this host keeps names and attributes of files in a cache: it notices up to a minute \
-             late what other nodes change",
-            "mount it with «lookupcache=none,actimeo=0» on every host",
-        );
-    }
     if sends_late(&mount.kind) {
         return finding.warn(
             "writes may wait on this host's disk and reach the storage after a reboot, when other \
@@ -199,6 +186,12 @@ pub fn judge_volume(what: &str, mount: &Mount, by_command: bool) -> Finding {
             None => finding,
         },
     }
+}
+
+/// Warns of a mount with which this host would miss changes of other hosts. Nodes on one host can use it.
+pub fn judge_caches(what: &str, report: MountReport) -> Option<Finding> {
+    let finding = Finding::ok(format!("{what}: caches"), "this host misses changes of other hosts");
+    (!report.problems.is_empty()).then(|| finding.warn(report.problems.join(", "), report.remedy))
 }
 
 /// Reports what watching clients do not notice, if other hosts can mount the file system, too.
@@ -280,8 +273,6 @@ mod tests {
             assert!(found.reason.contains(option) && found.remedy.contains(option), "{found:?}");
         }
         assert_eq!(judged("ceph", "recover_session=no").level, Level::Ok);
-        let late = judged("nfs4", "hard,lookupcache=none,acregmax=0");
-        assert!(late.remedy.contains("actimeo=0"), "{late:?}");
         // As the kernel shows «actimeo=0», and also «noac».
         let none = "lookupcache=none,acregmin=0,acregmax=0,acdirmin=0,acdirmax=0";
         assert_eq!(judged("nfs4", &format!("hard,{none},local_lock=none")).level, Level::Ok);

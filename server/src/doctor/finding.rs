@@ -7,6 +7,8 @@ pub enum Level {
     Ok,
     /// The system works, but an operator should look at this.
     Warn,
+    /// The check could not be carried out, which is no pass.
+    Unknown,
     /// Promises to clients cannot be kept.
     Fail,
 }
@@ -47,6 +49,12 @@ impl Finding {
     #[must_use]
     pub fn warn(self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
         Finding { level: Level::Warn, reason: reason.into(), remedy: remedy.into(), ..self }
+    }
+
+    /// Marks the check as not carried out.
+    #[must_use]
+    pub fn unknown(self, reason: impl Into<String>, remedy: impl Into<String>) -> Finding {
+        Finding { level: Level::Unknown, reason: reason.into(), remedy: remedy.into(), ..self }
     }
 
     /// Turns the finding into a failure.

@@ -116,6 +116,10 @@ async fn examine_volume(id: VolumeId, path: &Path, by_command: bool) -> Vec<Find
     findings.extend(mount.as_ref().and_then(|mount| filesystem::judge_watches(&what, mount)));
     findings.extend(mac_metadata::judge(&what, path, &volume).await);
     let by = Issuer::default();
+    findings.extend(match volume.inspect_mount(by).await {
+        Ok(report) => filesystem::judge_caches(&what, report),
+        Err(error) => Some(refused(&format!("{what}: caches"), path, &error.to_string())),
+    });
     let limits = SyncLimits {
         volatile_cache: mount.as_ref().is_some_and(has_volatile_cache),
         election: None,
@@ -172,7 +176,7 @@ fn has_volatile_cache(mount: &Mount) -> bool {
     told.is_some_and(|cache| cache.trim() == "write back")
 }
 
-/// Timeout for an answer of the cluster, by the number of its nodes.
+/// Timeout for an answer of the cluster that does not wait for storage, by the number of its nodes.
 pub fn answer_wait(config: &NodeConfig) -> Duration {
     Duration::from_secs(30) * u32::try_from(config.peers.len() + 1).unwrap_or(u32::MAX)
 }

@@ -4,6 +4,7 @@ pub mod active_work;
 pub mod caching;
 pub mod change_listeners;
 pub mod change_notify;
+pub mod coherence_status;
 pub mod connection;
 pub mod duties;
 pub mod faults;
@@ -41,6 +42,7 @@ use crate::node::active_work::ActiveWork;
 use crate::node::caching::breaks::Breaks;
 use crate::node::change_listeners::ChangeListeners;
 use crate::node::change_notify::Watches;
+use crate::node::coherence_status::CoherenceStatus;
 use crate::node::connection::{Connection, ConnectionId, NodeLoad};
 use crate::node::faults::FaultPort;
 use crate::node::logon::LocalReplayCache;
@@ -80,6 +82,8 @@ pub struct Node {
     pub syncs: Arc<Syncs>,
     /// Whether this node serves clients.
     pub service: Service,
+    /// Progress and results of the tests between hosts.
+    pub coherence: CoherenceStatus,
     /// Counters for monitoring.
     pub metrics: Metrics,
     /// The floating addresses that this node holds.
@@ -134,6 +138,7 @@ impl Node {
             active_work: Arc::default(),
             syncs: Arc::default(),
             service: Service::default(),
+            coherence: CoherenceStatus::default(),
             metrics: Metrics::default(),
             addresses: NodeAddresses::default(),
             audit: AuditLog::default(),

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::vfs::{
-    DirRef, Entry, FileKind, FileStat, IntentMark, Issuer, Named, NewNode, OpenAccess, RenameMode,
-    StorageLock, Vfs, VfsError, VfsFile, VfsResult,
+    DirRef, Entry, FileKind, FileStat, IntentMark, Issuer, MountReport, Named, NewNode, OpenAccess,
+    RenameMode, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
 };
 
 /// Maximum number of descriptors that one side holds.
@@ -26,13 +26,13 @@ const HELD_MAX: usize = 32;
 const NAMES_MAX: usize = 512;
 /// Maximum number of lookups in one step.
 const LOOKS_MAX: u32 = 10_000;
-/// Maximum duration of the lookups in one step, after which the examining node still waits for the answer. On NFS each
-/// lookup asks the server.
+/// Time after which a step begins no further lookup. On NFS each lookup asks the server.
 pub const WATCH_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of sides that a node serves at the same time.
-const BENCHES_MAX: usize = 8;
-/// A side that was not used for this long may be dropped to make room for another one.
-const IDLE: Duration = Duration::from_secs(60);
+const BENCHES_MAX: usize = 64;
+/// A side that was not used for this long is dropped when another one enters. Its partner may wait
+/// for the storage meanwhile.
+const IDLE: Duration = Duration::from_secs(600);
 
 /// One side of an examination.
 #[derive(Debug)]
@@ -69,6 +69,7 @@ impl Bench {
     pub async fn act(&self, action: &Action) -> VfsResult<pb::Seen> {
         let kind = match action {
             Action::Enter(_) => Kind::Done(pb::Done {}),
+            Action::InspectMount(_) => inspect_mount(&*self.volume, self.by).await?,
             Action::Leave(_) => {
                 self.held.lock().clear();
                 self.locks.lock().clear();
@@ -239,6 +240,11 @@ impl Bench {
     }
 }
 
+async fn inspect_mount(volume: &dyn Vfs, by: Issuer) -> VfsResult<Kind> {
+    let MountReport { problems, remedy } = volume.inspect_mount(by).await?;
+    Ok(Kind::Mount(pb::MountReport { problems, remedy }))
+}
+
 fn new_file() -> NewNode {
     NewNode::new(FileKind::File, FileAttributes::NONE)
 }
@@ -301,6 +307,10 @@ impl Benches {
                 };
                 self.seat(seat, bench, now)?;
                 return Ok(pb::Seen { kind: Some(Kind::Done(pb::Done {})) });
+            }
+            Action::InspectMount(_) => {
+                let kind = inspect_mount(&**storage, node.issuer()).await;
+                return Ok(pb::Seen { kind: Some(kind.map_err(|error| error.to_string())?) });
             }
             Action::Leave(_) => {
                 self.taken.lock().remove(&seat);

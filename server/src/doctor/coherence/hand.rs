@@ -12,10 +12,14 @@ use tokio::time::{Instant, sleep};
 use super::super::answering::{self, Seat};
 use crate::ports::{Cluster, PeerReply, PeerRequest};
 
-/// Timeout of one step. A slow disk syncs several times during a step.
-const STEP_WAIT: Duration = Duration::from_secs(5);
+/// A step waits for the storage as long as that takes. This is the longest timeout that a request can have.
+const STEP_TIMEOUT: Duration = Duration::from_millis(u32::MAX as u64);
+/// How often a node is pinged while its step takes long, and how long it has to reply.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a missing change is waited for, to measure its delay.
 const LATE_CHANGE_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 1000 });
+/// How long a lock is waited for. FUSE releases one some time after `close`, and other directories share its file.
+pub const LOCK_TIMEOUT: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 30_000 });
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a step was not carried out.
@@ -41,13 +45,30 @@ pub struct NodeHand<'a> {
     pub seat: Seat,
 }
 
+impl NodeHand<'_> {
+    /// Returns once the node does not reply to a request that needs no storage.
+    async fn until_silent(&self) {
+        loop {
+            sleep(PING_INTERVAL).await;
+            let ping = PeerRequest::Examine(answering::read_clocks());
+            if self.cluster.ask(self.node, ping, PING_INTERVAL).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
 #[async_trait]
 impl Hand for NodeHand<'_> {
     async fn take(&self, action: Action) -> Result<Kind, Trouble> {
         let silent = |what: &str| Trouble::Silent(format!("node {} {what}", self.node.0));
         let question = PeerRequest::Examine(answering::take_step(self.seat, action));
-        let answer = self.cluster.ask(self.node, question, STEP_WAIT).await;
-        let Ok(answer) = answer else { return Err(silent("did not answer in time")) };
+        let answer = tokio::select! {
+            biased;
+            answer = self.cluster.ask(self.node, question, STEP_TIMEOUT) => answer.ok(),
+            () = self.until_silent() => None,
+        };
+        let Some(answer) = answer else { return Err(silent("does not answer")) };
         let PeerReply::Examined(bytes) = answer else {
             return Err(silent("cannot be examined now, or is of another version"));
         };
@@ -112,6 +133,16 @@ impl Side<'_> {
         action: Action,
         right: impl Fn(&Kind) -> bool + Send + Sync,
     ) -> Result<Lag, Trouble> {
+        self.comes_to_see_within(LATE_CHANGE_TIMEOUT, action, right).await
+    }
+
+    /// Like [`Side::comes_to_see`], but gives up only after `timeout`.
+    pub async fn comes_to_see_within(
+        &self,
+        timeout: Duration,
+        action: Action,
+        right: impl Fn(&Kind) -> bool + Send + Sync,
+    ) -> Result<Lag, Trouble> {
         let begun = Instant::now();
         if right(&self.0.take(action.clone()).await?) {
             return Ok(Lag::None);
@@ -123,7 +154,7 @@ impl Side<'_> {
             if seen {
                 return Ok(Lag::After(passed));
             }
-            if passed >= LATE_CHANGE_TIMEOUT {
+            if passed >= timeout {
                 return Ok(Lag::Longer(passed));
             }
         }
@@ -213,6 +244,10 @@ pub mod steps {
 
     pub fn unlock(name: &str) -> Action {
         Action::Unlock(named(name))
+    }
+
+    pub fn inspect_mount() -> Action {
+        Action::InspectMount(pb::InspectMount {})
     }
 
     pub fn enter() -> Action {

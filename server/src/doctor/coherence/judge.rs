@@ -1,6 +1,6 @@
 //! Judges the observations of an examination.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_proto::types::NodeId;
 
@@ -9,9 +9,9 @@ use super::properties::{Came, Observation, Property};
 use super::{Examination, Examined};
 use crate::doctor::finding::{Finding, millis};
 
+/// The remedy if no node has named one for its kind of storage.
 const INCOHERENT: &str = "every node must see at once what the others change: use a cluster file \
-    system, or mount without caches of names and attributes (NFS: lookupcache=none,actimeo=0). Until \
-    the volume passes, its shares are not continuously available";
+    system, or mount without caches of names and attributes (NFS: lookupcache=none,actimeo=0)";
 
 const LOCKS_APART: &str = "mount the storage so that locks reach every host. NFS: without local_lock, and give \
     every host a name of its own («hostname»), because the server takes hosts of one name for one";
@@ -31,11 +31,12 @@ pub enum Fitness {
 pub fn judge(examination: &Examination) -> Vec<Finding> {
     let what = format!("volume {}", examination.volume.0);
     let mut findings = vec![judge_trees(&what, examination)];
+    findings.extend(judge_mounts(&what, examination));
     for property in Property::ALL {
         let of: Vec<&Examined> =
             examination.examined.iter().filter(|one| one.property == property).collect();
         if !of.is_empty() {
-            findings.push(judge_property(&what, property, &of));
+            findings.push(judge_property(&what, property, &of, remedy(examination)));
         }
     }
     if let Some(why) = &examination.left {
@@ -47,6 +48,9 @@ pub fn judge(examination: &Examination) -> Vec<Finding> {
 
 /// Decides whether the volume is fit.
 pub fn fitness(examination: &Examination) -> Fitness {
+    if let Some(why) = mount_problems(examination) {
+        return Fitness::Unfit(why);
+    }
     let blind = examination.trees.iter().find(|(_, sees)| *sees == Ok(false));
     if let Some((node, _)) = blind {
         return Fitness::Unfit(elsewhere(*node));
@@ -55,8 +59,56 @@ pub fn fitness(examination: &Examination) -> Fitness {
     if let Some((one, why)) = wrong {
         return Fitness::Unfit(format!("{}: {why}", one.property.name()));
     }
-    let troubled = examination.examined.iter().any(|one| one.result.is_err());
+    let troubled = obstacle(examination).is_some();
     if troubled || !examination.complete { Fitness::Unknown } else { Fitness::Fit }
+}
+
+/// The first reason for which a step could not be carried out.
+pub fn obstacle(examination: &Examination) -> Option<&str> {
+    let of_trees = examination.trees.iter().filter_map(|(_, sees)| sees.as_ref().err());
+    let of_steps = examination.examined.iter().filter_map(|one| one.result.as_ref().err());
+    let (Trouble::Silent(why) | Trouble::Storage(why)) = of_trees.chain(of_steps).next()?;
+    Some(why)
+}
+
+/// How the volume's kind of storage has to be mounted.
+pub fn remedy(examination: &Examination) -> &str {
+    let reports = examination.mounts.values().filter(|report| !report.remedy.is_empty());
+    let worst = reports.max_by_key(|report| report.problems.len());
+    worst.map_or(INCOHERENT, |report| &report.remedy)
+}
+
+/// True if an observation was wrong.
+pub(super) fn has_mistake(one: &Examined) -> bool {
+    !wrong(one).is_empty()
+}
+
+/// What is wrong with the mounts. Nodes with the same problems are named together.
+fn mount_problems(examination: &Examination) -> Option<String> {
+    let mut nodes_by_problems: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for (node, report) in &examination.mounts {
+        if !report.problems.is_empty() {
+            nodes_by_problems.entry(report.problems.join(", ")).or_default().push(node.0);
+        }
+    }
+    let describe = |(problems, nodes): (String, Vec<u64>)| {
+        let who = if nodes.len() == 1 { "node" } else { "nodes" };
+        format!("mount of {who} {}: {problems}", list(&nodes))
+    };
+    let described: Vec<String> = nodes_by_problems.into_iter().map(describe).collect();
+    (!described.is_empty()).then(|| described.join("; "))
+}
+
+fn judge_mounts(what: &str, examination: &Examination) -> Option<Finding> {
+    let nodes: Vec<u64> = examination.mounts.keys().map(|node| node.0).collect();
+    if nodes.is_empty() {
+        return None;
+    }
+    let finding = Finding::ok(format!("{what}: mounts"), format!("nodes {}", list(&nodes)));
+    Some(match mount_problems(examination) {
+        Some(why) => finding.fail(why, remedy(examination)),
+        None => finding,
+    })
 }
 
 fn elsewhere(node: NodeId) -> String {
@@ -96,7 +148,7 @@ fn judge_trees(what: &str, examination: &Examination) -> Finding {
     let troubles = examination.trees.iter().filter_map(|(_, sees)| sees.as_ref().err());
     match troubles.max_by_key(|trouble| matches!(trouble, Trouble::Storage(_))) {
         Some(trouble) => troubled(finding, trouble),
-        None if !examination.complete => finding.warn(
+        None if !examination.complete => finding.unknown(
             "not every node of the cluster took part",
             "run this again when all nodes are live («holdfast status»)",
         ),
@@ -110,14 +162,14 @@ fn troubled(finding: Finding, trouble: &Trouble) -> Finding {
             format!("the storage refused an operation: {why}"),
             "check the storage on that node, then run this again",
         ),
-        Trouble::Silent(why) => finding.warn(
+        Trouble::Silent(why) => finding.unknown(
             format!("not examined: {why}"),
             "run this again when all nodes are live («holdfast status»)",
         ),
     }
 }
 
-fn judge_property(what: &str, property: Property, of: &[&Examined]) -> Finding {
+fn judge_property(what: &str, property: Property, of: &[&Examined], remedy: &str) -> Finding {
     let results = of.iter().filter_map(|one| one.result.as_ref().ok());
     let looks: usize = results.map(Vec::len).sum();
     let wrongs: BTreeSet<String> = of.iter().flat_map(|one| wrong(one)).collect();
@@ -129,7 +181,7 @@ fn judge_property(what: &str, property: Property, of: &[&Examined]) -> Finding {
     let finding = Finding::ok(check, format!("{right} of {looks} correct, {who} {}", list(&nodes)));
     if !wrongs.is_empty() {
         let wrongs: Vec<String> = wrongs.into_iter().collect();
-        let remedy = if property == Property::Locks { LOCKS_APART } else { INCOHERENT };
+        let remedy = if property == Property::Locks { LOCKS_APART } else { remedy };
         return finding.fail(wrongs.join("; "), remedy);
     }
     let troubles = of.iter().filter_map(|one| one.result.as_ref().err());
@@ -181,6 +233,7 @@ fn list(nodes: &[u64]) -> String {
 mod tests {
     use std::time::Duration;
 
+    use holdfast_proto::pb::doctor::MountReport;
     use holdfast_proto::types::VolumeId;
 
     use super::*;
@@ -195,6 +248,7 @@ mod tests {
         Examination {
             volume: VolumeId(1),
             node: NodeId(1),
+            mounts: BTreeMap::new(),
             trees: vec![(NodeId(2), Ok(true))],
             examined,
             complete: true,
@@ -222,6 +276,22 @@ mod tests {
     }
 
     #[test]
+    fn a_mount_with_caches_fails_although_no_stale_answer_was_seen() {
+        let mut found = examination(vec![one(Property::Data, Came::Seen(Lag::None))]);
+        let report = |problems: &[&str]| MountReport {
+            problems: problems.iter().map(|problem| (*problem).to_owned()).collect(),
+            remedy: "mount it with actimeo=0".to_owned(),
+        };
+        found.mounts = [(NodeId(1), report(&[])), (NodeId(2), report(&[]))].into();
+        assert_eq!(fitness(&found), Fitness::Fit);
+        found.mounts.insert(NodeId(2), report(&["actimeo is not 0"]));
+        let why = "mount of node 2: actimeo is not 0";
+        assert_eq!(fitness(&found), Fitness::Unfit(why.to_owned()));
+        let expected = Finding::ok("volume 1: mounts", "nodes 1, 2");
+        assert_eq!(judge(&found)[1], expected.fail(why, "mount it with actimeo=0"));
+    }
+
+    #[test]
     fn observations_decide_the_verdict() {
         let late = Lag::After(Duration::from_millis(40));
         let never = Lag::Longer(Duration::from_secs(1));
@@ -240,7 +310,7 @@ mod tests {
             result: Err(trouble),
             ..one(Property::Data, Came::Seen(Lag::None))
         };
-        assert_eq!(level_of(trouble(Trouble::Silent("it".to_owned()))), Level::Warn);
+        assert_eq!(level_of(trouble(Trouble::Silent("it".to_owned()))), Level::Unknown);
         assert_eq!(level_of(trouble(Trouble::Storage("it".to_owned()))), Level::Fail);
     }
 
@@ -258,7 +328,7 @@ mod tests {
         assert_eq!(fitness(&examination(vec![good.clone(), troubled])), Fitness::Unknown);
         let partial = Examination { complete: false, ..examination(vec![good.clone()]) };
         assert_eq!(fitness(&partial), Fitness::Unknown);
-        assert_eq!(judge(&partial)[0].level, Level::Warn);
+        assert_eq!(judge(&partial)[0].level, Level::Unknown);
         let elsewhere =
             Examination { trees: vec![(NodeId(3), Ok(false))], ..examination(vec![good]) };
         assert!(matches!(fitness(&elsewhere), Fitness::Unfit(_)));

@@ -14,16 +14,18 @@ mod properties;
 mod tests;
 mod trial;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::state::NodeStatus;
+use holdfast_cluster::version;
+use holdfast_proto::pb::doctor::MountReport;
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::types::{NodeId, VolumeId};
-use tokio::time::Instant;
 
 pub use bench::Benches;
-pub use judge::{Fitness, fitness, judge};
+pub use judge::{Fitness, fitness, judge, obstacle, remedy};
 
 use super::answering::Seat;
 use crate::node::Node;
@@ -31,8 +33,11 @@ use hand::{Hand, NodeHand, Side, Trouble, steps};
 use properties::{Observation, Pair, Property};
 use trial::Trial;
 
-/// Maximum duration for one pair of nodes. The command waits for 30 s for each node. On NFS, each look-up asks the server.
-const PAIR_MAX: Duration = Duration::from_secs(28);
+/// Nodes that support this version of the state machine can inspect their mounts.
+const INSPECT_MOUNT_SINCE: u32 = 10;
+
+/// Shortens the test that clients of a new node wait for.
+const SHORT_RACE: Duration = Duration::from_secs(2);
 
 /// Result of an examination.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,11 +45,13 @@ pub struct Examination {
     pub volume: VolumeId,
     /// The node that ran the examination.
     pub node: NodeId,
+    /// What nodes on different hosts report about their mounts.
+    pub mounts: BTreeMap<NodeId, MountReport>,
     /// Whether the other nodes see the folder that this one made.
     pub trees: Vec<(NodeId, Result<bool, Trouble>)>,
     /// Results for each pair of nodes, in both directions.
     pub examined: Vec<Examined>,
-    /// True if every node of the cluster took part in everything.
+    /// True if every node that was to take part did so in everything.
     pub complete: bool,
     /// Why something may be left on the volume.
     pub left: Option<String>,
@@ -64,21 +71,42 @@ fn storage_nodes(node: &Node) -> usize {
     node.cluster.members().iter().filter(|member| member.votes && !member.arbiter).count()
 }
 
-/// Examines a volume together with every other live node.
+/// Which nodes an examination includes, and when it ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Every other live node and every property, for an administrator who follows the progress.
+    Cluster,
+    /// One other node, until the first mistake.
+    Partner(NodeId),
+}
+
+/// What is examined with one partner.
+struct Plan<'a> {
+    run: u64,
+    scope: Scope,
+    properties: Vec<Property>,
+    /// Receives what is examined next.
+    progress: &'a (dyn Fn(String) + Sync),
+}
+
+/// Examines a volume together with other nodes. This takes as long as the storage does.
 ///
 /// # Errors
 /// This node itself cannot use the volume. The text is for operators.
-pub async fn examine(node: &Node, volume: VolumeId) -> Result<Examination, String> {
+pub async fn examine(node: &Node, volume: VolumeId, scope: Scope) -> Result<Examination, String> {
     let run = node.random.next_u64();
     let me = node.cluster.life().node;
-    let trial = Trial::begin(node, volume, run).await?;
-    let others = others(node, me);
+    let others = match scope {
+        Scope::Cluster => others(node, me),
+        Scope::Partner(partner) => vec![partner],
+    };
     let mut found = Examination {
         volume,
         node: me,
+        mounts: BTreeMap::new(),
         trees: Vec::new(),
         examined: Vec::new(),
-        complete: others.len() + 1 >= storage_nodes(node),
+        complete: scope != Scope::Cluster || others.len() + 1 >= storage_nodes(node),
         left: None,
     };
     let hand = |node_id, side| NodeHand {
@@ -86,28 +114,71 @@ pub async fn examine(node: &Node, volume: VolumeId) -> Result<Examination, Strin
         node: node_id,
         seat: Seat { volume, run, side },
     };
+    let report = (scope == Scope::Cluster).then(|| node.coherence.begin_examination(volume));
+    let progress = |activity: String| report.iter().for_each(|report| report.set(&activity));
+    for inspected in with_separate_mounts(node, me, &others) {
+        progress(format!("mount of node {}", inspected.0));
+        inspect_mount(&mut found, &hand(inspected, 0)).await;
+    }
+    if scope != Scope::Cluster && fitness(&found) != Fitness::Fit {
+        return Ok(found);
+    }
+    progress("creating the test directory".to_owned());
+    let trial = Trial::begin(node, volume, run).await?;
     let own = hand(me, 0);
     match own.take(steps::enter()).await {
         Ok(Kind::Done(_)) => {
             // If there is no other node, both sides are on this one.
             let partners = if others.is_empty() { vec![(me, 1)] } else { with_side(&others) };
-            let properties = Property::known_to(node.cluster.state().version());
             for (partner, side) in partners {
-                let partner = hand(partner, side);
-                with_partner(&mut found, &properties, run, &own, &partner).await;
+                let properties = Property::known_to(known_version(node, partner));
+                let plan = Plan { run, scope, properties, progress: &progress };
+                with_partner(&mut found, &plan, &own, &hand(partner, side)).await;
             }
         }
         Ok(_) => found.trees.push((me, Ok(false))),
         Err(trouble) => found.trees.push((me, Err(trouble))),
     }
+    progress("removing the test directory".to_owned());
     leave(&own).await;
     found.complete &= !found.was_interrupted();
     found.left = trial.end(node).await.err();
     Ok(found)
 }
 
+/// The newest version of the state machine that a node supports, which also determines the steps that it knows.
+fn known_version(node: &Node, other: NodeId) -> u32 {
+    node.cluster
+        .state()
+        .node(other)
+        .map_or(version::FIRST, |record| record.identity.known_version())
+}
+
+/// The nodes whose mounts have to be inspected: none if all share a host, and so its caches.
+fn with_separate_mounts(node: &Node, me: NodeId, others: &[NodeId]) -> Vec<NodeId> {
+    let state = node.cluster.state();
+    let host = |id: NodeId| state.node(id).map(|record| &record.identity.boot_id);
+    if others.iter().all(|other| host(*other) == host(me)) {
+        return Vec::new();
+    }
+    let all = others.iter().copied().chain([me]);
+    all.filter(|id| known_version(node, *id) >= INSPECT_MOUNT_SINCE).collect()
+}
+
+async fn inspect_mount(found: &mut Examination, hand: &NodeHand<'_>) {
+    let trouble = match hand.take(steps::inspect_mount()).await {
+        Ok(Kind::Mount(report)) => {
+            found.mounts.insert(hand.node, report);
+            return;
+        }
+        Ok(other) => Trouble::Storage(format!("unexpected answer {other:?}")),
+        Err(trouble) => trouble,
+    };
+    found.trees.push((hand.node, Err(trouble)));
+}
+
 impl Examination {
-    /// True if a node did not answer, or if time ran out.
+    /// True if a node did not answer.
     fn was_interrupted(&self) -> bool {
         let silent = |trouble: &Trouble| matches!(trouble, Trouble::Silent(_));
         self.trees.iter().any(|(_, sees)| sees.as_ref().is_err_and(silent))
@@ -128,8 +199,7 @@ fn with_side(nodes: &[NodeId]) -> Vec<(NodeId, u32)> {
 /// Lets one partner enter, and examines every property with it in both directions.
 async fn with_partner(
     found: &mut Examination,
-    properties: &[Property],
-    run: u64,
+    plan: &Plan<'_>,
     own: &NodeHand<'_>,
     partner: &NodeHand<'_>,
 ) {
@@ -146,7 +216,7 @@ async fn with_partner(
         found.trees.push((nodes.1, Err(trouble)));
     }
     if entered {
-        found.examined.extend(both_ways(own, partner, nodes, run, properties).await);
+        found.examined.extend(both_ways(own, partner, nodes, plan).await);
     }
     leave(partner).await;
 }
@@ -156,29 +226,41 @@ async fn both_ways(
     one: &dyn Hand,
     other: &dyn Hand,
     (first, second): (NodeId, NodeId),
-    run: u64,
-    properties: &[Property],
+    plan: &Plan<'_>,
 ) -> Vec<Examined> {
-    let begun = Instant::now();
     let mut examined: Vec<Examined> = Vec::new();
     let there = (Side(one), Side(other), first, second, format!("{}a", second.0));
     let back = (Side(other), Side(one), second, first, format!("{}b", second.0));
+    let race_duration = match plan.scope {
+        Scope::Cluster => Duration::MAX,
+        Scope::Partner(_) => SHORT_RACE,
+    };
     let mut silent: Option<Trouble> = None;
     for (acts, looks, first, second, tag) in [there, back] {
-        let pair = Pair { first: acts, second: looks, tag: &tag, run };
-        for property in properties.iter().copied() {
+        let pair = Pair { first: acts, second: looks, tag: &tag, run: plan.run, race_duration };
+        for property in plan.properties.iter().copied() {
+            (plan.progress)(format!(
+                "{}, node {} to node {} ({} of {} for this pair)",
+                property.name(),
+                first.0,
+                second.0,
+                examined.len() + 1,
+                plan.properties.len() * 2
+            ));
             let result = match &silent {
                 // The node will not answer further steps either.
                 Some(trouble) => Err(trouble.clone()),
-                None if begun.elapsed() > PAIR_MAX => {
-                    Err(Trouble::Silent(format!("no time was left after {} s", PAIR_MAX.as_secs())))
-                }
                 None => properties::examine(property, &pair).await,
             };
             if let Err(trouble @ Trouble::Silent(_)) = &result {
                 silent = Some(trouble.clone());
             }
-            examined.push(Examined { property, first, second, result });
+            let one = Examined { property, first, second, result };
+            let is_decided = plan.scope != Scope::Cluster && judge::has_mistake(&one);
+            examined.push(one);
+            if is_decided {
+                return examined;
+            }
         }
     }
     examined
@@ -194,11 +276,11 @@ async fn leave(hand: &NodeHand<'_>) {
     }
 }
 
-/// Like [`examine`], but goes on to its end even if the caller stops waiting.
+/// Examines a volume with all nodes, and goes on to its end even if the caller stops waiting.
 ///
 /// # Errors
 /// Fails for the same reasons as [`examine`].
 pub async fn examine_to_the_end(node: Arc<Node>, volume: VolumeId) -> Result<Examination, String> {
-    let examining = tokio::spawn(async move { examine(&node, volume).await });
+    let examining = tokio::spawn(async move { examine(&node, volume, Scope::Cluster).await });
     examining.await.unwrap_or_else(|error| Err(error.to_string()))
 }

@@ -5,7 +5,7 @@
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::pb::doctor::step::Action;
 
-use super::super::hand::{Lag, Side, Trouble, steps};
+use super::super::hand::{LOCK_TIMEOUT, Lag, Side, Trouble, steps};
 use super::{Observation, Pair, fresh};
 
 /// Stands for the examination's own folder in steps about locks.
@@ -42,6 +42,7 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
 
 /// Takes a lock. Several directories may share one lock, so another directory can be in the way for a moment.
 async fn gets(side: Side<'_>, lock: Action) -> Result<bool, Trouble> {
-    let lag = side.comes_to_see(lock, |seen| matches!(seen, Kind::Done(_))).await?;
+    let lag =
+        side.comes_to_see_within(LOCK_TIMEOUT, lock, |seen| matches!(seen, Kind::Done(_))).await?;
     Ok(!matches!(lag, Lag::Longer(_)))
 }

@@ -17,6 +17,8 @@ mod rename;
 mod replace;
 mod size;
 
+use std::time::Duration;
+
 use holdfast_proto::pb::doctor::Found;
 use holdfast_proto::pb::doctor::seen::Kind;
 
@@ -140,6 +142,8 @@ pub struct Pair<'a> {
     pub tag: &'a str,
     /// Number of the examination.
     pub run: u64,
+    /// Time after which no further round of racing creates begins. On CephFS, one round can take 5 s.
+    pub race_duration: Duration,
 }
 
 impl Pair<'_> {

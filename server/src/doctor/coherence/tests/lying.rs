@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -36,7 +38,12 @@ pub enum Lie {
     ReplacesInTwoSteps,
     FoldsCase,
     RefusesAttributes,
+    /// One open takes [`SLOW_OPEN`].
+    OpensSlowly,
 }
+
+/// Longer than the tick of a CephFS metadata server.
+const SLOW_OPEN: Duration = Duration::from_millis(5_500);
 
 /// The first result of each request.
 #[derive(Debug)]
@@ -57,6 +64,7 @@ impl<K: Ord, V: Clone> Cache<K, V> {
 pub struct LyingVolume {
     inner: Arc<dyn Vfs>,
     lie: Lie,
+    was_slow: AtomicBool,
     names: Cache<String, Option<Entry>>,
     marks: Cache<String, Option<Marked>>,
     listings: Arc<Cache<FileKey, Listing>>,
@@ -65,7 +73,14 @@ pub struct LyingVolume {
 impl LyingVolume {
     pub fn new(inner: Arc<dyn Vfs>, lie: Lie) -> LyingVolume {
         let listings = Arc::new(Cache::new());
-        LyingVolume { inner, lie, names: Cache::new(), marks: Cache::new(), listings }
+        LyingVolume {
+            inner,
+            lie,
+            was_slow: AtomicBool::new(false),
+            names: Cache::new(),
+            marks: Cache::new(),
+            listings,
+        }
     }
 }
 
@@ -94,6 +109,12 @@ impl Vfs for LyingVolume {
         place: &FileRef,
         access: OpenAccess,
     ) -> VfsResult<Arc<dyn VfsFile>> {
+        if self.lie == Lie::OpensSlowly
+            && place.path.as_str().ends_with("data-1a")
+            && !self.was_slow.swap(true, Ordering::Relaxed)
+        {
+            tokio::time::sleep(SLOW_OPEN).await;
+        }
         let inner = self.inner.open(by, place, access).await?;
         Ok(Arc::new(LyingFile {
             inner,

@@ -42,11 +42,14 @@ async fn examined_with(lie: Lie) -> Examination {
     honest.create_exclusive(BY, &trials, &folder_of(RUN), &folder).await.unwrap();
     let one = BenchHand(Bench::find(honest, BY, RUN).await.unwrap().unwrap());
     let other = BenchHand(Bench::find(lying, BY, RUN).await.unwrap().unwrap());
+    let properties = Property::ALL.to_vec();
+    let plan = Plan { run: RUN, scope: Scope::Cluster, properties, progress: &|_| {} };
     Examination {
         volume: VOLUME,
         node: NodeId(1),
+        mounts: BTreeMap::new(),
         trees: vec![(NodeId(2), Ok(true))],
-        examined: both_ways(&one, &other, (NodeId(1), NodeId(2)), RUN, &Property::ALL).await,
+        examined: both_ways(&one, &other, (NodeId(1), NodeId(2)), &plan).await,
         complete: true,
         left: None,
     }
@@ -152,13 +155,13 @@ async fn another_volume_is_not_mistaken_for_the_examined_one() {
 async fn a_single_node_examines_both_sides_and_cleans_up() {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
     let (node, _cluster) = testing::node(BTreeMap::from([(VOLUME, Arc::clone(&volume))]));
-    let examination = examine(&node, VOLUME).await.unwrap();
+    let examination = examine(&node, VOLUME, Scope::Cluster).await.unwrap();
     assert_eq!(found(&examination), BTreeSet::new(), "{:#?}", judge(&examination));
     assert_eq!(fitness(&examination), Fitness::Fit);
     let trials = volume.trial_folder(BY).await.unwrap();
     let dir = volume.open(BY, &trials.place(), OpenAccess::METADATA).await.unwrap();
     assert_eq!(dir.list(None, 10).await.unwrap().entries, []);
-    assert!(examine(&node, VolumeId(9)).await.is_err());
+    assert!(examine(&node, VolumeId(9), Scope::Cluster).await.is_err());
 }
 
 #[tokio::test]
@@ -166,8 +169,23 @@ async fn a_silent_node_leaves_the_fitness_unknown() {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
     let (node, cluster) = testing::node(BTreeMap::from([(VOLUME, volume)]));
     cluster.join(NodeId(2));
-    let examination = examine(&node, VOLUME).await.unwrap();
+    let examination = examine(&node, VOLUME, Scope::Cluster).await.unwrap();
     assert_eq!(found(&examination), BTreeSet::from(["one tree".to_owned()]));
-    assert_eq!(verdict(&judge(&examination)), Level::Warn);
+    assert_eq!(verdict(&judge(&examination)), Level::Unknown);
     assert_eq!(fitness(&examination), Fitness::Unknown);
+}
+
+#[tokio::test]
+async fn slow_storage_is_examined_to_the_end_and_its_progress_is_shown() {
+    let honest: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VOLUME));
+    let slow: Arc<dyn Vfs> = Arc::new(LyingVolume::new(honest, Lie::OpensSlowly));
+    let (node, _cluster) = testing::node(BTreeMap::from([(VOLUME, slow)]));
+    let examining = tokio::spawn(examine_to_the_end(Arc::clone(&node), VOLUME));
+    while node.coherence.activity(VOLUME).is_none_or(|activity| !activity.starts_with("data, ")) {
+        assert!(!examining.is_finished(), "the slow property was never shown");
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    let examination = examining.await.unwrap().unwrap();
+    assert_eq!(fitness(&examination), Fitness::Fit, "{:#?}", judge(&examination));
+    assert_eq!(node.coherence.activity(VOLUME), None);
 }
