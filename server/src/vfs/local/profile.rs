@@ -100,6 +100,11 @@ impl Profile {
         }
     }
 
+    /// True if `fallocate` with `FALLOC_FL_ZERO_RANGE` succeeds without changing the data.
+    pub(super) fn ignores_zero_range(self) -> bool {
+        self == Profile::Gluster
+    }
+
     /// True if `st_blocks` includes space that was allocated beyond the end of a file.
     pub(super) fn counts_preallocation(self) -> bool {
         self == Profile::Other

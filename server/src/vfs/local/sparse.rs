@@ -11,6 +11,7 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::errno::on;
+use super::file_system::profile_of;
 use super::open_fd::reopen;
 use super::reservation::{reserve, reserve_extension};
 use super::target::Target;
@@ -54,13 +55,19 @@ pub(super) fn zero(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
     }
     let way = match is_marked(fd)? {
         true => FallocateFlags::PUNCH_HOLE,
-        false => FallocateFlags::ZERO_RANGE,
+        false if can_zero_range(fd)? => FallocateFlags::ZERO_RANGE,
+        false => return Err(VfsError::NotSupported),
     };
     let (way, length) = (way | FallocateFlags::KEEP_SIZE, range.end - range.start);
     match retry(|| rustix::fs::fallocate(fd, way, range.start, length)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(VfsError::NotSupported),
         done => done.map_err(on("zero")),
     }
+}
+
+fn can_zero_range(fd: BorrowedFd<'_>) -> VfsResult<bool> {
+    let statx = Target::Open(fd).statx().map_err(on("statx"))?;
+    Ok(!profile_of(fd, &statx).map_err(on("statfs"))?.ignores_zero_range())
 }
 
 /// The parts of a sparse file that have space allocated, up to its end. Other files have space allocated everywhere.
