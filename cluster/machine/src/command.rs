@@ -4,6 +4,7 @@
 //! Variants and fields are only added, never removed.
 
 mod app_instance;
+mod coherence;
 mod domain;
 mod lease_name;
 mod nodes;
@@ -22,6 +23,7 @@ use holdfast_proto::types::{
 };
 
 pub use app_instance::{AppInstance, AppInstanceVersion};
+pub use coherence::CoherenceResult;
 pub use domain::{DomainSettings, Keytab, NtlmRule};
 pub use lease_name::LeaseName;
 pub use nodes::{FenceProof, NodeIdentity, StorageClient};
@@ -354,6 +356,12 @@ pub enum Command {
     JudgeVolume {
         volume: VolumeId,
         unfit: Option<String>,
+    },
+    /// Records that the submitting node has a volume, or the result of its coherence test. A result is refused unless
+    /// the partner may serve the volume.
+    RecordCoherence {
+        volume: VolumeId,
+        result: Option<CoherenceResult>,
     },
     /// Records the id in the mark file at the root of a volume. A node serves the volume only if it finds that id
     /// there. A different id is refused unless `replace` is set.

@@ -49,6 +49,8 @@ pub const RENAME_MOVES_OWN_OPENS: u32 = 9;
 pub const DELEGATION_BY_DIRECTORY: u32 = 9;
 /// The version since which every replica keeps the storage clients and the watchdog of a node.
 pub const FENCE_DETAILS: u32 = 10;
+/// The version since which several hosts serve a volume only after a coherence test.
+pub const COHERENCE: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -95,6 +97,7 @@ impl Command {
         match self {
             Command::CloseDisconnected { .. } => 3,
             Command::MarkVolume { .. } => 4,
+            Command::RecordCoherence { .. } => COHERENCE,
             Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,

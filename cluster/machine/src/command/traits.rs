@@ -13,6 +13,7 @@ const CLUSTERS_OWN: u8 = 4;
 const ADMINISTRATIVE: u8 = 8;
 
 impl Command {
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each command")]
     fn traits(&self) -> u8 {
         match self {
             Command::Tick => RESTORES | CLUSTERS_OWN,
@@ -81,6 +82,7 @@ impl Command {
             | Command::RecordFiles { .. }
             | Command::EndDuty { .. } => ENDS,
             Command::RecordAuthenticator { .. }
+            | Command::RecordCoherence { .. }
             | Command::LogOn { .. }
             | Command::ReconnectOpen { .. } => RESTORES,
         }

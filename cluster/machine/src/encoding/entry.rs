@@ -7,8 +7,10 @@ use prost::Message;
 use super::record::{choice, record};
 use super::value::Encoded;
 use super::{ENTRY_FORMAT, EncodingError};
-use crate::command::Command;
+use crate::command::{CoherenceResult, Command};
 use crate::state::Entry;
+
+record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare });
 
 choice!(Command => pb::Command, pb::command::Kind {
     Tick(pb::Tick) {},
@@ -38,6 +40,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     SetEncryption(pb::SetEncryption) { required: bare, accept_unencrypted: bare },
     SetDomain(pb::SetDomain) { settings: opt },
     JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
+    RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
     MarkVolume(pb::MarkVolume) { volume: bare, mark: bare, replace: bare },
     AddAddress(pb::AddAddress) { address: bare },
     RemoveAddress(pb::RemoveAddress) { address: bare },

@@ -16,17 +16,19 @@ use super::{EncodingError, SNAPSHOT_FORMAT};
 use crate::command::{IntentId, NodeLife};
 use crate::outcome::Outcome;
 use crate::state::{
-    ClusterInfo, Counters, Delegation, DutyRecord, GroupRecord, Indexes, Intent, NameKey, NodeEnd,
-    NodeRecord, NodeStatus, ReplayCache, SessionRecord, ShareRecord, State, SubmitHistory,
-    SubmitHistoryParts, UnfitVolume, UserRecord, VolumeMark, Wait, WaitNumber, WaitOn,
+    ClusterInfo, CoherenceRecord, Counters, Delegation, DutyRecord, GroupRecord, Indexes, Intent,
+    NameKey, NodeEnd, NodeRecord, NodeStatus, ReplayCache, SessionRecord, ShareRecord, State,
+    SubmitHistory, SubmitHistoryParts, UnfitVolume, UserRecord, VolumeMark, Wait, WaitNumber,
+    WaitOn,
 };
 
 record!(ClusterInfo => pb::ClusterInfo {
     cluster_id: bare, server_guid: bare, name: bare, timers: msg, encrypt_data: bare,
     unfit_volumes: many, accept_unencrypted: bare, version: bare, volume_marks: many,
-    domain: opt, audit: bare, access_changed: bare
+    domain: opt, audit: bare, access_changed: bare, coherence_records: many, exempt_volumes: many
 });
 record!(VolumeMark => pb::VolumeMark { volume: bare, mark: bare });
+record!(CoherenceRecord => pb::CoherenceRecord { volume: bare, node: bare, passed: bare });
 record!(UnfitVolume => pb::UnfitVolume { volume: bare, why: bare });
 record!(Counters => pb::Counters {
     joins: bare, open: bare, intent: bare, duty: bare, wait: bare, share: bare, rid: bare

@@ -15,6 +15,8 @@ pub const PROVEN_VOLUMES: usize = 1_024;
 pub const UNFIT_VOLUMES: usize = 64;
 /// Volumes that have a mark.
 pub const MARKED_VOLUMES: usize = 256;
+/// Pairs of a volume and a node that has it.
+pub const COHERENCE_RECORDS: usize = 2_048;
 /// Floating addresses.
 pub const ADDRESSES: usize = 256;
 /// Clients of a lost holder whose connections the next holder of the address resets. Further clients must detect the

@@ -7,6 +7,7 @@
 //! replica at the same entry.
 
 mod address;
+mod coherence;
 mod deadline;
 mod decided_here;
 mod delegation;
@@ -41,6 +42,7 @@ use crate::log_time::LogTime;
 use crate::outcome::Outcome;
 
 pub use address::{Addresses, Destination, FloatingAddress};
+pub use coherence::CoherenceRecord;
 pub use deadline::DeadlineRow;
 pub use delegation::{Delegation, is_beneath};
 pub use file_state::{

@@ -5,6 +5,7 @@
 use holdfast_proto::types::{Guid, ShareId, Sid, VolumeId};
 
 use crate::command::{DomainSettings, ShareEntry, ShareSettings, Timers, UserSettings};
+use crate::state::CoherenceRecord;
 #[cfg(doc)]
 use crate::state::State;
 
@@ -31,6 +32,10 @@ pub struct ClusterInfo {
     pub audit: u32,
     /// Log index of the last change of who may use a share, and of what is audited there.
     pub access_changed: u64,
+    /// Which nodes have which volumes, ordered by volume and node.
+    pub(crate) coherence_records: Vec<CoherenceRecord>,
+    /// Volumes that were served before the coherence test was enforced.
+    pub(crate) exempt_volumes: Vec<VolumeId>,
 }
 
 /// The id that the mark file at the root of a volume carries.

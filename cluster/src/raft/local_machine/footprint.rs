@@ -144,6 +144,7 @@ impl Builder<'_> {
             | Command::SetDomain { .. }
             | Command::JudgeVolume { .. }
             | Command::MarkVolume { .. }
+            | Command::RecordCoherence { .. }
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. }
             | Command::MoveAddress { .. }

@@ -573,7 +573,8 @@ mod tests {
                 "snapshot.proto",
                 "ClusterInfo",
                 "cluster_id name encrypt_data accept_unencrypted audit domain",
-                "server_guid timers unfit_volumes version volume_marks access_changed",
+                "server_guid timers unfit_volumes version volume_marks access_changed coherence_records \
+                 exempt_volumes",
             ),
             (
                 "snapshot.proto",

@@ -33,9 +33,6 @@ use hand::{Hand, NodeHand, Side, Trouble, steps};
 use properties::{Observation, Pair, Property};
 use trial::Trial;
 
-/// Nodes that support this version of the state machine can inspect their mounts.
-const INSPECT_MOUNT_SINCE: u32 = 10;
-
 /// Shortens the test that clients of a new node wait for.
 const SHORT_RACE: Duration = Duration::from_secs(2);
 
@@ -162,7 +159,7 @@ fn with_separate_mounts(node: &Node, me: NodeId, others: &[NodeId]) -> Vec<NodeI
         return Vec::new();
     }
     let all = others.iter().copied().chain([me]);
-    all.filter(|id| known_version(node, *id) >= INSPECT_MOUNT_SINCE).collect()
+    all.filter(|id| known_version(node, *id) >= version::COHERENCE).collect()
 }
 
 async fn inspect_mount(found: &mut Examination, hand: &NodeHand<'_>) {

@@ -21,6 +21,8 @@ fn founded(cluster_id: Guid, server_guid: Guid, name: &str, timers: Timers) -> C
         domain: None,
         audit: 0,
         access_changed: 0,
+        coherence_records: Vec::new(),
+        exempt_volumes: Vec::new(),
     }
 }
 
@@ -40,6 +42,8 @@ fn as_founded(cluster: &ClusterInfo) -> ClusterInfo {
         domain: _,
         audit: _,
         access_changed: _,
+        coherence_records: _,
+        exempt_volumes: _,
     } = cluster;
     founded(*cluster_id, *server_guid, name, *timers)
 }

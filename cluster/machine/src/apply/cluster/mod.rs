@@ -8,6 +8,7 @@ pub mod judge_volume;
 pub mod mark_volume;
 pub mod put_share;
 pub mod put_user;
+pub mod record_coherence;
 pub mod remove_share;
 pub mod remove_user;
 pub mod set_domain;

@@ -28,6 +28,9 @@ impl Transition<'_> {
             self.end_life(life, NodeEnd::Left, Survivors::Reclaimable);
             self.state.nodes.remove(&node);
         }
+        if let Some(cluster) = &mut self.state.cluster {
+            cluster.coherence_records.retain(|record| record.node != node);
+        }
         self.forget_fencer(node);
         self.state.removed.insert(node);
         Ok(Outcome::Done)

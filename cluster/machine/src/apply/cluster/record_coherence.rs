@@ -1,0 +1,49 @@
+//! Records that a node has a volume, and whether it sees the volume as the hosts that serve it do.
+
+use holdfast_proto::types::{NodeId, VolumeId};
+
+use crate::apply::*;
+use crate::command::CoherenceResult;
+use crate::state::{CoherenceRecord, limits};
+
+impl Transition<'_> {
+    pub(in crate::apply) fn record_coherence(
+        &mut self,
+        volume: VolumeId,
+        result: Option<CoherenceResult>,
+    ) -> Verdict {
+        let node = self.submitter().node;
+        let Some(CoherenceResult { partner, passed }) = result else {
+            return self.add_coherence_record(volume, node);
+        };
+        // Only a comparison with a node that serves decides anything. If two nodes fail with each other at the same
+        // time, the second result is therefore refused, and one of them goes on serving.
+        let has_volume = |id| self.state.coherence_record(volume, id).is_some();
+        let is_comparable = partner != node && has_volume(node) && has_volume(partner);
+        if !is_comparable || !self.state.may_serve_volume(volume, partner) {
+            return Err(Refusal::NotFound);
+        }
+        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+        for record in &mut cluster.coherence_records {
+            if record.volume == volume && (record.node == node || passed && record.node == partner)
+            {
+                record.passed = passed;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn add_coherence_record(&mut self, volume: VolumeId, node: NodeId) -> Verdict {
+        let cluster = self.state.cluster.as_mut().ok_or(Refusal::NotFound)?;
+        let records = &mut cluster.coherence_records;
+        let at = records.binary_search_by_key(&(volume, node), |known| (known.volume, known.node));
+        match at {
+            Ok(_) => {}
+            Err(_) if records.len() >= limits::COHERENCE_RECORDS => {
+                return Err(Refusal::InsufficientResources);
+            }
+            Err(at) => records.insert(at, CoherenceRecord { volume, node, passed: false }),
+        }
+        Ok(Outcome::Done)
+    }
+}

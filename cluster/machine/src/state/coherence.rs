@@ -1,0 +1,58 @@
+//! Which hosts may serve a volume.
+//!
+//! Invariant: nodes on different hosts may serve a volume at the same time only if a node of each host has passed the
+//! coherence test, or if the volume is exempt. Without such a node, the host of the oldest incarnation serves alone.
+
+use holdfast_proto::types::{NodeId, VolumeId};
+
+use crate::state::{NodeRecord, State};
+use crate::version;
+
+/// Records that a node has a volume.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct CoherenceRecord {
+    pub volume: VolumeId,
+    pub node: NodeId,
+    /// The node's last coherence test with another host has succeeded. This outlasts its incarnation, so that a node
+    /// that restarts serves at once.
+    pub passed: bool,
+}
+
+impl State {
+    /// The record of a node for a volume; none until the node has reported that it has the volume.
+    pub fn coherence_record(&self, volume: VolumeId, node: NodeId) -> Option<&CoherenceRecord> {
+        let records = &self.cluster.as_ref()?.coherence_records;
+        let at = records.binary_search_by_key(&(volume, node), |known| (known.volume, known.node));
+        at.ok().map(|at| &records[at])
+    }
+
+    /// True if a failed coherence test is only a warning, because an older program has served the volume.
+    pub fn is_exempt_from_coherence(&self, volume: VolumeId) -> bool {
+        if self.version() >= version::COHERENCE {
+            let cluster = self.cluster.as_ref();
+            return cluster.is_some_and(|cluster| cluster.exempt_volumes.contains(&volume));
+        }
+        // A new cluster keeps the first version until all its founders run.
+        let is_old = |record: &NodeRecord| record.identity.known_version() < version::COHERENCE;
+        self.version() > version::FIRST || self.nodes().any(|(_, record)| is_old(record))
+    }
+
+    /// True if a node may serve a volume without the risk that it misses changes of another host.
+    pub fn may_serve_volume(&self, volume: VolumeId, node: NodeId) -> bool {
+        let Some(own) = self.node(node).filter(|own| !own.has_ended()) else { return false };
+        let is_own_host = |record: &NodeRecord| record.identity.boot_id == own.identity.boot_id;
+        let running = || self.nodes().filter(|(_, record)| !record.has_ended());
+        if running().all(|(_, record)| is_own_host(record)) || self.is_exempt_from_coherence(volume)
+        {
+            return true;
+        }
+        let has_passed = |id| self.coherence_record(volume, id).is_some_and(|known| known.passed);
+        if running().any(|(id, _)| has_passed(id)) {
+            return running().any(|(id, record)| has_passed(id) && is_own_host(record));
+        }
+        let has_volume =
+            |id| self.version() < version::COHERENCE || self.coherence_record(volume, id).is_some();
+        let with_volume = running().filter(|(id, _)| has_volume(*id)).map(|(_, record)| record);
+        with_volume.min_by_key(|record| record.incarnation).is_some_and(is_own_host)
+    }
+}
