@@ -16,6 +16,9 @@ use crate::vfs::{DirRef, VfsResult, VolumePath};
 impl Volume {
     /// True if `name` in the directory `dir` is hidden from clients.
     pub(super) fn is_hidden(&self, dir: FileKey, name: &str) -> bool {
+        if self.profile.is_deleted_open_file(name) {
+            return true;
+        }
         match &self.view {
             View::Now { snapshots } => {
                 let snapshots = snapshots.as_deref();

@@ -100,6 +100,15 @@ impl Profile {
         }
     }
 
+    /// True for the name under which NFS keeps a deleted file until this host has closed it: ".nfs", the file id and a
+    /// counter.
+    pub(super) fn is_deleted_open_file(self, name: &str) -> bool {
+        let is_number = |digits: &str| {
+            digits.len() == 24 && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+        };
+        self == Profile::Nfs && name.strip_prefix(".nfs").is_some_and(is_number)
+    }
+
     /// True if `fallocate` with `FALLOC_FL_ZERO_RANGE` succeeds without changing the data.
     pub(super) fn ignores_zero_range(self) -> bool {
         self == Profile::Gluster

@@ -85,6 +85,22 @@ async fn an_allocation_size_that_the_storage_does_not_count_is_stored_with_the_f
     assert!(file.stat().await.unwrap().allocated < SIZE, "a truncation releases the space");
 }
 
+#[tokio::test]
+async fn deleted_files_that_nfs_keeps_are_not_listed() {
+    let scratch = TempDir::new().unwrap();
+    for name in [".nfs0000000000007edd00000001", ".nfsrc"] {
+        fs::write(scratch.path().join(name), "").unwrap();
+    }
+    for (profile, listed) in [(Profile::Nfs, 1), (Profile::Other, 2)] {
+        let view = View::Now { snapshots: None };
+        let mut volume = Volume::open(scratch.path(), VolumeId(1), view).unwrap();
+        volume.profile = profile;
+        let root = FileRef { path: VolumePath::root(), key: volume.root_key };
+        let root = file::open(&Arc::new(volume), &root, OpenAccess::METADATA).unwrap();
+        assert_eq!(root.list(None, 10).await.unwrap().entries.len(), listed, "{profile:?}");
+    }
+}
+
 #[test]
 fn an_nfs_mount_needs_its_caches_off_and_its_locks_on_the_server() {
     let inspect = |options| Profile::Nfs.inspect(Some(&mount(Path::new("/srv"), "nfs4", options)));
