@@ -13,6 +13,7 @@ mod recorded_file;
 mod settings;
 mod share_host;
 mod traits;
+mod volume_trouble;
 
 use core::net::IpAddr;
 
@@ -31,6 +32,7 @@ pub use place::Place;
 pub use recorded_file::RecordedFile;
 pub use settings::{KerberosKeys, ShareEntry, Timers, UserSettings};
 pub use share_host::{DirectoryLeases, InvalidMode};
+pub use volume_trouble::{VolumeTrouble, VolumeTroubleKind};
 
 /// An open, with the changes made through it that were not reported yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -369,6 +371,10 @@ pub enum Command {
         volume: VolumeId,
         mark: Guid,
         replace: bool,
+    },
+    /// Records all volumes that the submitting node cannot serve, in place of its last report.
+    ReportVolumes {
+        troubles: Vec<VolumeTrouble>,
     },
 
     // Floating addresses.

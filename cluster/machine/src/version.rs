@@ -51,6 +51,8 @@ pub const DELEGATION_BY_DIRECTORY: u32 = 9;
 pub const FENCE_DETAILS: u32 = 10;
 /// The version since which several hosts serve a volume only after a coherence test.
 pub const COHERENCE: u32 = 10;
+/// The version since which nodes report the volumes that they cannot serve.
+pub const VOLUME_HEALTH: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -98,6 +100,7 @@ impl Command {
             Command::CloseDisconnected { .. } => 3,
             Command::MarkVolume { .. } => 4,
             Command::RecordCoherence { .. } => COHERENCE,
+            Command::ReportVolumes { .. } => VOLUME_HEALTH,
             Command::RecordAuthenticator { .. } => REPLAY_CACHE,
             Command::BreakDirectoryLeases { .. } => HOST_ACCESS,
             Command::SetDomain { .. } => DOMAIN,

@@ -134,6 +134,13 @@ impl World {
             76..=85 => self.about_lease(life),
             86..=94 => self.about_step(life),
             95 => self.about_address(life),
+            96 if self.dice.chance(30) => {
+                let kind = VolumeTroubleKind::Stalled;
+                let stalled =
+                    |volume| VolumeTrouble { volume: VolumeId(volume), kind, why: String::new() };
+                let troubles = (1..=self.dice.roll(3)).map(stalled).collect();
+                (life, Command::ReportVolumes { troubles })
+            }
             _ => (life, Command::Tick),
         }
     }

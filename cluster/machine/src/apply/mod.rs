@@ -186,6 +186,7 @@ impl<'a> Transition<'a> {
             Command::SetDomain { settings } => self.set_domain(settings.as_ref()),
             Command::JudgeVolume { volume, unfit } => self.judge_volume(*volume, unfit.as_deref()),
             Command::RecordCoherence { volume, result } => self.record_coherence(*volume, *result),
+            Command::ReportVolumes { troubles } => self.report_volumes(troubles),
             Command::MarkVolume { volume, mark, replace } => {
                 self.mark_volume(*volume, *mark, *replace)
             }

@@ -51,6 +51,7 @@ impl Command {
             Command::SuspectNode { .. }
             | Command::NoteFencing { .. }
             | Command::ClearSuspicion { .. }
+            | Command::ReportVolumes { .. }
             | Command::FenceNode { .. } => ENDS | CLUSTERS_OWN | ADMINISTRATIVE,
             Command::RemoveShare { .. }
             | Command::RemoveUser { .. }

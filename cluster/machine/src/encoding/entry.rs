@@ -7,10 +7,11 @@ use prost::Message;
 use super::record::{choice, record};
 use super::value::Encoded;
 use super::{ENTRY_FORMAT, EncodingError};
-use crate::command::{CoherenceResult, Command};
+use crate::command::{CoherenceResult, Command, VolumeTrouble};
 use crate::state::Entry;
 
 record!(CoherenceResult => pb::CoherenceResult { partner: bare, passed: bare });
+record!(VolumeTrouble => pb::VolumeTrouble { volume: bare, kind: bare, why: bare });
 
 choice!(Command => pb::Command, pb::command::Kind {
     Tick(pb::Tick) {},
@@ -41,6 +42,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     SetDomain(pb::SetDomain) { settings: opt },
     JudgeVolume(pb::JudgeVolume) { volume: bare, unfit: opt },
     RecordCoherence(pb::RecordCoherence) { volume: bare, result: opt },
+    ReportVolumes(pb::ReportVolumes) { troubles: many },
     MarkVolume(pb::MarkVolume) { volume: bare, mark: bare, replace: bare },
     AddAddress(pb::AddAddress) { address: bare },
     RemoveAddress(pb::RemoveAddress) { address: bare },

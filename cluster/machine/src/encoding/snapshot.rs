@@ -106,6 +106,7 @@ impl Encoded for (NodeId, NodeRecord) {
             status: Some(record.status.to_pb()),
             left_volumes: record.left.iter().map(Encoded::to_pb).collect(),
             fencers: record.fencers.iter().map(Encoded::to_pb).collect(),
+            volume_troubles: record.volume_troubles.iter().map(Encoded::to_pb).collect(),
         }
     }
     fn from_pb(pb: pb::Node) -> Result<(NodeId, NodeRecord), EncodingError> {
@@ -117,6 +118,11 @@ impl Encoded for (NodeId, NodeRecord) {
             status: must(pb.status, "node status")?,
             left: pb.left_volumes.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?,
             fencers: pb.fencers.into_iter().map(Encoded::from_pb).collect::<Result<_, _>>()?,
+            volume_troubles: pb
+                .volume_troubles
+                .into_iter()
+                .map(Encoded::from_pb)
+                .collect::<Result<_, _>>()?,
         };
         Ok((Encoded::from_pb(pb.node)?, record))
     }

@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use super::EncodingError;
 use crate::command::{
     DirectoryLeases, DutyId, EndHow, IntentId, KerberosKeys, Keytab, LeaseName, NtlmRule,
+    VolumeTroubleKind,
 };
 use crate::log_time::LogTime;
 
@@ -141,6 +142,23 @@ impl Encoded for NtlmRule {
             .into_iter()
             .find(|rule| rule.to_pb() == pb)
             .ok_or(EncodingError::OutOfRange("who may use NTLM"))
+    }
+}
+
+impl Encoded for VolumeTroubleKind {
+    type Pb = u32;
+    fn to_pb(&self) -> u32 {
+        match self {
+            VolumeTroubleKind::Stalled => 0,
+            VolumeTroubleKind::Missing => 1,
+            VolumeTroubleKind::Withheld => 2,
+        }
+    }
+    fn from_pb(pb: u32) -> Result<VolumeTroubleKind, EncodingError> {
+        [VolumeTroubleKind::Stalled, VolumeTroubleKind::Missing, VolumeTroubleKind::Withheld]
+            .into_iter()
+            .find(|kind| kind.to_pb() == pb)
+            .ok_or(EncodingError::OutOfRange("the trouble of a volume"))
     }
 }
 

@@ -11,6 +11,10 @@ pub const REMOVED_NODES: usize = 65_536;
 pub const SHARES: usize = 4_096;
 /// Volumes that one proof names, or for which a node says that only the fence command is a proof.
 pub const PROVEN_VOLUMES: usize = 1_024;
+/// Volumes that one node reports as troubled.
+pub const VOLUME_TROUBLES: usize = 128;
+/// Bytes of the cause that a node gives for one of them.
+pub const TROUBLE_BYTES: usize = 512;
 /// Volumes that failed an examination.
 pub const UNFIT_VOLUMES: usize = 64;
 /// Volumes that have a mark.
@@ -101,3 +105,11 @@ pub const TEXT_BYTES: usize = 4_096;
 pub const SEARCH_BYTES: usize = 4_096;
 /// End of the range of open ids: the top byte of FileId.Persistent stays free.
 pub const OPEN_ID_END: u64 = 1 << 56;
+
+/// Shortens a node's report so that the state accepts it.
+pub fn fit_volume_troubles(troubles: &mut Vec<crate::command::VolumeTrouble>) {
+    troubles.truncate(VOLUME_TROUBLES);
+    for trouble in troubles {
+        trouble.why.truncate(trouble.why.floor_char_boundary(TROUBLE_BYTES));
+    }
+}

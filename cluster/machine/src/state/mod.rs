@@ -27,6 +27,7 @@ mod session;
 mod settings;
 mod submit_history;
 mod transient_open;
+mod volume_health;
 mod wait;
 
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
 
-use crate::command::{FenceProof, NodeIdentity, NodeLife};
+use crate::command::{FenceProof, NodeIdentity, NodeLife, VolumeTrouble};
 
 /// A node's latest life.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -22,6 +22,8 @@ pub struct NodeRecord {
     pub left: BTreeSet<VolumeId>,
     /// Nodes that are cutting the life off from its storage. Until all of them have failed, the life stays suspected.
     pub fencers: BTreeSet<NodeId>,
+    /// The volumes that the life cannot serve. After its end: those that the node waits for before it joins again.
+    pub volume_troubles: Vec<VolumeTrouble>,
 }
 
 /// Status of a life.

@@ -71,6 +71,11 @@ pub fn show(state: &State) -> String {
         let kind = if settings.continuously_available { "available" } else { "ordinary" };
         writeln!(text, "{} {} v{} {kind}", settings.name, share.id.0, settings.volume.0).unwrap();
     }
+    for (node, record) in state.nodes() {
+        for trouble in &record.volume_troubles {
+            writeln!(text, "v{} is {:?} on n{}", trouble.volume.0, trouble.kind, node.0).unwrap();
+        }
+    }
     for unfit in state.unfit_volumes() {
         writeln!(text, "v{} is unfit: {}", unfit.volume.0, unfit.why).unwrap();
     }

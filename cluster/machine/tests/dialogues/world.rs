@@ -196,7 +196,7 @@ impl World {
         }
         let (life, command) = match words.name {
             "join" | "leave" | "remove" | "suspect" | "fencing" | "clear" | "fence" | "logon"
-            | "endsession" => self.cluster_command(words),
+            | "endsession" | "storage" => self.cluster_command(words),
             "share" => (self.life(words.number("by").unwrap_or(1)), words::put_share(words)),
             "open" | "create" | "reconnect" | "closeall" => self.session_command(words),
             "sent" | "ack" | "withdraw-lease" => self.lease_command(words),
@@ -258,6 +258,23 @@ impl World {
                 let said_by = NodeId(words.number("by").unwrap_or(node));
                 let nobody = NodeLife { node: said_by, incarnation: Incarnation(0) };
                 (nobody, Command::JoinNode { node: NodeId(node), identity, proof })
+            }
+            "storage" => {
+                let kinds = [
+                    ("stalled", VolumeTroubleKind::Stalled),
+                    ("missing", VolumeTroubleKind::Missing),
+                    ("withheld", VolumeTroubleKind::Withheld),
+                ];
+                let troubles = kinds.into_iter().flat_map(|(why, kind)| {
+                    let trouble = move |volume| VolumeTrouble { volume, kind, why: why.to_owned() };
+                    words.volumes(why).into_iter().map(trouble)
+                });
+                let incarnation =
+                    if words.has("starting") { Incarnation(0) } else { life.incarnation };
+                (
+                    NodeLife { incarnation, ..life },
+                    Command::ReportVolumes { troubles: troubles.collect() },
+                )
             }
             "leave" => (life, Command::LeaveNode { life }),
             "remove" => (by, Command::RemoveNode { node: NodeId(node) }),

@@ -145,6 +145,7 @@ impl Builder<'_> {
             | Command::JudgeVolume { .. }
             | Command::MarkVolume { .. }
             | Command::RecordCoherence { .. }
+            | Command::ReportVolumes { .. }
             | Command::AddAddress { .. }
             | Command::RemoveAddress { .. }
             | Command::MoveAddress { .. }

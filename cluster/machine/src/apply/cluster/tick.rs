@@ -4,7 +4,7 @@ use holdfast_proto::types::OpenId;
 
 use crate::apply::*;
 use crate::planted::{self, PlantedBug};
-use crate::state::{DeadlineRow, ShareMode, WaitNumber};
+use crate::state::{Binding, DeadlineRow, ShareMode, WaitNumber};
 
 /// Most deadlines that one tick carries out. The opens of a lost node are due all at once. The next tick carries out
 /// the rest, because a deadline is a lower bound.
@@ -24,6 +24,9 @@ impl Transition<'_> {
                     .state
                     .open(open)
                     .is_some_and(|found| found.is_disconnected() && found.generation == generation);
+                if due && self.extend_during_outage(open) {
+                    continue;
+                }
                 sometimes!("open_expires", due);
                 if due || planted::is(PlantedBug::ScavengerWithoutGeneration) {
                     expired.push(open);
@@ -48,6 +51,19 @@ impl Transition<'_> {
         }
         self.expire_opens(expired);
         Ok(Outcome::Done)
+    }
+
+    /// Gives a disconnected open its whole timeout again if no node reaches its volume: its client cannot reconnect.
+    fn extend_during_outage(&mut self, id: OpenId) -> bool {
+        let Some((file, open)) = self.state.file_of(id).zip(self.state.open(id)) else {
+            return false;
+        };
+        let deadline = self.deadline(open.durability);
+        let extends = deadline > self.state.time && self.state.is_unreachable(file.volume);
+        if extends {
+            self.bind_open(id, Binding::Disconnected { deadline });
+        }
+        extends
     }
 
     /// Closes opens whose clients did not return.

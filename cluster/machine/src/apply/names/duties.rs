@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_proto::types::ShareId;
 
 use crate::apply::*;
-use crate::command::{DutyId, IntentId, Place};
+use crate::command::{DutyId, IntentId, Place, VolumeTrouble};
 use crate::outcome::{Duty, DutyKind};
 use crate::planted::{self, PlantedBug};
 use crate::state::{DutyRecord, NodeStatus};
@@ -116,19 +116,16 @@ impl Transition<'_> {
         self.heir().unwrap_or(submitter)
     }
 
-    /// The life that takes over storage steps: the live node with the lowest id, else a suspected one.
+    /// The life that takes over storage steps: the live node with the lowest id, else a suspected one. Among those, nodes
+    /// that reach all of their storage come first.
     fn heir(&self) -> Option<NodeLife> {
-        let with = |live: bool| {
-            self.state
-                .nodes()
-                .find(|(_, record)| {
-                    !record.has_ended()
-                        && !record.is_doomed()
-                        && (record.status == NodeStatus::Live) == live
-                })
-                .map(|(node, record)| record.life(node))
-        };
-        with(true).or_else(|| with(false))
+        let candidates =
+            self.state.nodes().filter(|(_, record)| !record.has_ended() && !record.is_doomed());
+        let best = candidates.min_by_key(|(_, record)| {
+            let has_outage = record.volume_troubles.iter().any(VolumeTrouble::is_outage);
+            (record.status != NodeStatus::Live, has_outage)
+        });
+        best.map(|(node, record)| record.life(node))
     }
 
     /// Gives intents and duties to another life if their owner has ended or is fenced on the volume. If there is no

@@ -74,6 +74,7 @@ impl Transition<'_> {
             status: NodeStatus::Live,
             left: BTreeSet::new(),
             fencers: BTreeSet::new(),
+            volume_troubles: Vec::new(),
         };
         let outcome = joined(&record);
         self.state.nodes.insert(node, record);

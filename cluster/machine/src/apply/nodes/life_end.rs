@@ -28,6 +28,7 @@ impl Transition<'_> {
         record.status = NodeStatus::Ended(end);
         record.left.clear();
         record.fencers.clear();
+        record.volume_troubles.clear();
         self.withdraw(life, proof.as_ref());
         self.end_delegations(life);
         let opens = in_order(self.state.node_opens(life).collect());

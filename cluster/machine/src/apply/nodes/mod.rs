@@ -1,4 +1,4 @@
-//! Commands about nodes: join, leave, removal, suspicion and fencing.
+//! Commands about nodes: join, leave, removal, suspicion, fencing, and the health of their storage.
 
 pub mod clear_suspicion;
 pub mod fence_node;
@@ -7,4 +7,5 @@ pub mod leave_node;
 pub mod life_end;
 pub mod note_fencing;
 pub mod remove_node;
+pub mod report_volumes;
 pub mod suspect_node;

@@ -1,0 +1,33 @@
+//! Records which volumes a node cannot serve. A node that waits for its storage has no life, and reports without one.
+
+use crate::apply::*;
+use crate::command::VolumeTrouble;
+use crate::state::limits;
+
+impl Transition<'_> {
+    pub(in crate::apply) fn report_volumes(&mut self, troubles: &[VolumeTrouble]) -> Verdict {
+        let is_too_long = |trouble: &VolumeTrouble| trouble.why.len() > limits::TROUBLE_BYTES;
+        if troubles.len() > limits::VOLUME_TROUBLES || troubles.iter().any(is_too_long) {
+            return Err(Refusal::InvalidParameter);
+        }
+        let submitter = self.submitter();
+        let record = self.state.node(submitter.node).ok_or(Refusal::NotFound)?;
+        // A report from before the join may arrive after it.
+        if record.incarnation != submitter.incarnation && !record.has_ended() {
+            return Err(Refusal::NodeLives);
+        }
+        let unreachable: Vec<_> = record
+            .volume_troubles
+            .iter()
+            .map(|trouble| trouble.volume)
+            .filter(|volume| self.state.is_unreachable(*volume))
+            .collect();
+        if let Some(record) = self.state.nodes.get_mut(&submitter.node) {
+            record.volume_troubles = troubles.to_vec();
+        }
+        if unreachable.iter().any(|volume| !self.state.is_unreachable(*volume)) {
+            self.push_deadlines();
+        }
+        Ok(Outcome::Done)
+    }
+}

@@ -1,0 +1,23 @@
+//! Which nodes reach the storage of a volume, as they have reported it.
+
+use holdfast_proto::types::VolumeId;
+
+use super::{NodeRecord, NodeStatus, State};
+
+impl NodeRecord {
+    /// True if the node has reported that it does not reach the storage of the volume.
+    pub fn has_outage_of(&self, volume: VolumeId) -> bool {
+        self.volume_troubles.iter().any(|trouble| trouble.volume == volume && trouble.is_outage())
+    }
+}
+
+impl State {
+    /// True if a node reports an outage of the volume, and no live node reaches it. Clients cannot reconnect then.
+    pub fn is_unreachable(&self, volume: VolumeId) -> bool {
+        let reaches = |record: &NodeRecord| {
+            record.status == NodeStatus::Live && !record.has_outage_of(volume)
+        };
+        self.nodes().any(|(_, record)| record.has_outage_of(volume))
+            && !self.nodes().any(|(_, record)| reaches(record))
+    }
+}
