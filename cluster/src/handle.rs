@@ -68,9 +68,13 @@ pub trait Cluster: Send + Sync {
         request: PeerRequest,
         timeout: Duration,
     ) -> Result<PeerReply, PeerSilent>;
-    /// Reports that a node must be fenced although it renews its lease: it holds up a barrier, or an administrator asks
-    /// for it. The leader then suspects the node. The report is valid for 15 s.
+    /// Reports that another node must be fenced although it renews its lease, because it holds this one up. The leader
+    /// suspects the node if a majority is left without it. The report is valid for 15 s.
     fn report_stuck(&self, life: NodeLife);
+    /// Has a node fenced for an administrator: like [`Cluster::report_stuck`], but even if no majority is left.
+    fn order_fence(&self, life: NodeLife) {
+        self.report_stuck(life);
+    }
     /// If this node leads, hands leadership over to another live node, so that clients need not wait for an election
     /// timeout. Returns when another node leads, or when none has taken over.
     async fn hand_over(&self);
@@ -104,6 +108,8 @@ pub struct NodeLease {
     fenced: AtomicBool,
     /// The node reaches a leader that has a quorum. Otherwise the node does not listen for clients.
     connected: AtomicBool,
+    /// No volume is taken over by time alone, so storage operations may outlast the right.
+    takeover_needs_proof: AtomicBool,
 }
 
 impl NodeLease {
@@ -151,6 +157,16 @@ impl NodeLease {
     /// True once the incarnation is known to be fenced.
     pub fn is_fenced(&self) -> bool {
         self.fenced.load(Ordering::Acquire)
+    }
+
+    /// Records whether every volume needs a proof before it is taken over.
+    pub fn set_takeover_needs_proof(&self, needs_proof: bool) {
+        self.takeover_needs_proof.store(needs_proof, Ordering::Release);
+    }
+
+    /// True if no other node takes a volume over just because the right has ended.
+    pub fn takeover_needs_proof(&self) -> bool {
+        self.takeover_needs_proof.load(Ordering::Acquire)
     }
 
     /// Records whether a leader with a quorum is reached.

@@ -1,4 +1,4 @@
-//! The ports through which a node gets time, randomness and fencing. The simulator implements each of them itself.
+//! The ports through which a node gets time, randomness, fencing and the state of its storage. The simulator implements each of them itself.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_proto::types::VolumeId;
 
-use crate::command::{FenceProof, NodeIdentity, NodeLife};
+use crate::command::{FenceProof, NodeIdentity, NodeLife, VolumeTrouble};
 
 /// A node's clocks. Decisions that nodes share do not depend on them: replicated time comes from the log.
 pub trait Clock: Send + Sync {
@@ -27,6 +27,21 @@ pub trait Random: Send + Sync {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
         u64::from_le_bytes(bytes)
+    }
+}
+
+/// The storage of a node that has not joined yet. Without its storage a node votes, but begins no life.
+pub trait StorageCheck: Send + Sync {
+    /// The volumes that the node still waits for, by id. Must not block.
+    fn troubles(&self) -> Vec<VolumeTrouble>;
+}
+
+/// For nodes that have no storage to wait for.
+pub struct NoStorage;
+
+impl StorageCheck for NoStorage {
+    fn troubles(&self) -> Vec<VolumeTrouble> {
+        Vec::new()
     }
 }
 

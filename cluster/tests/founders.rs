@@ -48,6 +48,7 @@ async fn first_start(
         clock: Arc::new(TestClock(Instant::now())),
         random: Arc::new(TestRandom(Mutex::new(node))),
         fencer: Arc::new(fencer),
+        storage: Arc::new(holdfast_cluster::ports::NoStorage),
         peer_handler: Arc::new(Agreeable),
     };
     let start = Node::start(config(NodeId(node), &addresses[&NodeId(node)], 1), ports);

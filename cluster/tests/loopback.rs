@@ -109,6 +109,7 @@ impl World {
             clock: self.clock.clone(),
             random: Arc::new(TestRandom(Mutex::new(node * 1000 + machine.boots))),
             fencer,
+            storage: Arc::new(holdfast_cluster::ports::NoStorage),
             peer_handler: self.answers.clone(),
         };
         let mut config = config(machine.node, &machine.address, machine.boots);

@@ -79,6 +79,7 @@ async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
             sees: true,
             kills: true,
         }),
+        storage: Arc::new(holdfast_cluster::ports::NoStorage),
         peer_handler: Arc::new(Agreeable),
     };
     let mut started = match Node::start(config(machine.node, &machine.address, boot), ports).await {

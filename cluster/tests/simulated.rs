@@ -77,6 +77,7 @@ async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
             sees: shared.sees,
             kills: shared.kills,
         }),
+        storage: Arc::new(holdfast_cluster::ports::NoStorage),
         peer_handler: Arc::new(Agreeable),
     };
     let config = config(machine.node, &machine.address, boot);

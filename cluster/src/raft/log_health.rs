@@ -141,6 +141,8 @@ pub struct LogWatch {
     pub patience: Duration,
     /// True for an arbiter, which leads only as long as no other node can.
     pub arbiter: bool,
+    /// True while the node votes without a life. It then leads as an arbiter does.
+    pub waits_for_storage: Arc<AtomicBool>,
     /// The size that the log should not exceed, in bytes.
     pub log_bytes: u64,
 }
@@ -251,7 +253,9 @@ impl LogWatch {
     fn reason_to_give_up(&self) -> Option<String> {
         let arbiter =
             || self.arbiter.then(|| "an arbiter leads only while no other node can".to_owned());
-        self.health.trouble().or_else(arbiter)
+        let waits = self.waits_for_storage.load(Ordering::Acquire);
+        let without_storage = || waits.then(|| "this node waits for its storage".to_owned());
+        self.health.trouble().or_else(arbiter).or_else(without_storage)
     }
 
     /// Hands leadership over to a fit node. False if this node does not lead, or no other is known to be fit.

@@ -16,6 +16,7 @@ use super::network::{Body, Links, change_to, pb, question_to, reply_from, step_f
 use super::node_lease::RENEWAL;
 use super::node_lease::fencing::Fencing;
 use super::node_lease::lessor::{Condition, Lessor};
+use super::node_lease::reports::FenceRequester;
 use super::replica::Replica;
 use super::shutdown::Shutdown;
 use super::{Raft, leadership_transfer};
@@ -136,6 +137,27 @@ impl Node {
     /// Raft has stopped.
     pub async fn snapshot_soon(&self) -> Result<(), String> {
         self.raft.trigger().snapshot().await.map_err(|fatal| fatal.to_string())
+    }
+
+    /// Asks the leader to have a node fenced that renews its lease.
+    fn request_fence(&self, life: NodeLife, by: FenceRequester) {
+        let submitter = self.submitter.clone();
+        let grants = self.grants.clone();
+        tokio::spawn(async move {
+            let wire = pb::Life { node: life.node.0, incarnation: life.incarnation.0 };
+            let ordered = by == FenceRequester::Administrator;
+            let reported = submitter
+                .ask_leader(
+                    Instant::now() + LEAVE_LIMIT,
+                    async |life| grants.request_fence(life, by),
+                    life,
+                    Body::Stuck(pb::Stuck { life: Some(wire), ordered }),
+                )
+                .await;
+            if reported.is_none() {
+                tracing::debug!(?life, "cannot report a stuck node to the leader");
+            }
+        });
     }
 
     /// Ends this incarnation if the others turn it away: it was removed while it was out of reach.
@@ -289,21 +311,14 @@ impl Cluster for Node {
     }
 
     fn report_stuck(&self, life: NodeLife) {
-        let (submitter, grants) = (self.submitter.clone(), self.grants.clone());
-        tokio::spawn(async move {
-            let wire = pb::Life { node: life.node.0, incarnation: life.incarnation.0 };
-            let reported = submitter
-                .ask_leader(
-                    Instant::now() + LEAVE_LIMIT,
-                    async |life| grants.doubt_now(life),
-                    life,
-                    Body::Stuck(pb::Stuck { life: Some(wire) }),
-                )
-                .await;
-            if reported.is_none() {
-                tracing::debug!(?life, "cannot report a stuck node to the leader");
-            }
-        });
+        // Without a lease, this node may be the one that is cut off.
+        if self.submitter.lease.holds(self.submitter.clock.boot()) {
+            self.request_fence(life, FenceRequester::Node(self.life.node));
+        }
+    }
+
+    fn order_fence(&self, life: NodeLife) {
+        self.request_fence(life, FenceRequester::Administrator);
     }
 
     async fn hand_over(&self) {
@@ -395,8 +410,8 @@ impl Services for PeerServices {
         self.fencing.heard_from_boot(NodeId(node), boot_id);
     }
 
-    fn stuck(&self, life: NodeLife) {
-        self.grants.doubt_now(life);
+    fn stuck(&self, life: NodeLife, by: FenceRequester) {
+        self.grants.request_fence(life, by);
     }
 
     async fn change_members(&self, change: MemberChange) -> pb::MembersChanged {

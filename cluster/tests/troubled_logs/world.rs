@@ -84,6 +84,7 @@ async fn boot(machine: Arc<Machine>) {
             sees: false,
             kills: false,
         }),
+        storage: Arc::new(holdfast_cluster::ports::NoStorage),
         peer_handler: Arc::new(Agreeable),
     };
     let address = &machine.founding.members[&machine.node];

@@ -60,7 +60,7 @@ pub(super) fn fence(
         if !request.force {
             must_leave_a_quorum(&state, &cluster.members(), node)?;
         }
-        cluster.report_stuck(life);
+        cluster.order_fence(life);
     }
     let failures = fencings.failures();
     let own = failures.iter().filter(|failure| failure.life == life);

@@ -26,7 +26,7 @@ use super::pb::admin_server::Admin;
 use super::reading::{self, BeforeJoin, Reading};
 use super::refusals::{refused, share_refused, unanswered};
 use super::settings::SettingsFile;
-use super::status::{status_before_join, status_of, unreached_of};
+use super::status::{show_own_volumes, status_before_join, status_of, unreached_of};
 use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
     share_access, users, volumes, why,
@@ -247,14 +247,15 @@ impl Admin for AdminService {
         &self,
         _: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusReply>, Status> {
-        let Some(Membership { cluster, view, .. }) = self.membership.get() else {
+        let Some(Membership { cluster, view, node, .. }) = self.membership.get() else {
             let status = status_before_join(self.node, self.waits, &*self.storage);
             return Ok(Response::new(status));
         };
         // Done at the same time, so that silent nodes are waited for only once.
         let (leader, unreached, reports) =
             tokio::join!(view.leader(), view.unreached(), nodes::reports(&**cluster));
-        let status = status_of(&**cluster, leader, &reports, &**view, &self.fencings);
+        let mut status = status_of(&**cluster, leader, &reports, &**view, &self.fencings);
+        show_own_volumes(&mut status, node);
         let unreached = unreached.into_iter().map(unreached_of).collect();
         Ok(Response::new(pb::StatusReply { unreached, ..status }))
     }

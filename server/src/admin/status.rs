@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use holdfast_cluster::command::{FenceProof, NodeIdentity};
+use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
@@ -15,6 +15,7 @@ use super::pb::node::Standing;
 use super::service::{NodeView, VolumesView};
 use super::{addresses, pb};
 use crate::host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
+use crate::node::{Node, storage_health};
 
 /// Delegated directories of one node that the status names.
 const DELEGATED_PATHS_MAX: usize = 10;
@@ -187,8 +188,22 @@ fn node_of(state: &State, id: NodeId, record: &NodeRecord) -> pb::Node {
             .take(DELEGATED_PATHS_MAX)
             .map(|it| format!("/{}", it.place.path))
             .collect(),
+        volume_troubles: record.volume_troubles.iter().map(volume_trouble_of).collect(),
         unproven_volumes: record.left.iter().map(|volume| volume.0).collect(),
         ..pb::Node::default()
+    }
+}
+
+fn volume_trouble_of(trouble: &VolumeTrouble) -> pb::VolumeTrouble {
+    let state = storage_health::state_name(trouble.kind).to_owned();
+    pb::VolumeTrouble { volume: trouble.volume.0, state, why: trouble.why.clone() }
+}
+
+/// Shows the answering node's volumes as they are now. The log lags, and records nothing without a quorum.
+pub(super) fn show_own_volumes(status: &mut pb::StatusReply, node: &Node) {
+    let troubles = node.storage.troubles(node.clock.boot());
+    if let Some(own) = status.nodes.iter_mut().find(|own| own.id == status.node) {
+        own.volume_troubles = troubles.iter().map(volume_trouble_of).collect();
     }
 }
 

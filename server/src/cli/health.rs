@@ -142,6 +142,7 @@ fn troubles(status: &pb::StatusReply, now: Duration) -> Vec<String> {
             troubles.push(format!("{what}: valid until {}", date(until)));
         }
     }
+    troubles.extend(super::status::volume_troubles(status).map(|it| format!("volume {it}")));
     troubles.extend(status.unfit_volumes.iter().map(|unfit| {
         format!("volume {} is not continuously available: {}", unfit.volume, unfit.why)
     }));

@@ -44,7 +44,8 @@ fn text(status: &pb::StatusReply) -> String {
         for missing in &status.missing_volumes {
             text += &format!("VOLUME    {} at {}\n", missing.volume, missing.why);
         }
-        return text + "Once every volume is there, the node goes on by itself\n";
+        return text
+            + "It votes meanwhile. Once every volume is there, the node goes on by itself\n";
     }
     if status.waits_for_storage {
         return format!(
@@ -112,7 +113,22 @@ fn volumes(status: &pb::StatusReply) -> String {
     let timed = status.timed_volumes.iter();
     let timed =
         timed.map(|volume| format!("VOLUME    {volume} is fenced by time alone: {TIMED_RISK}\n"));
-    unfit.chain(timed).collect()
+    let troubled = volume_troubles(status).map(|trouble| format!("VOLUME    {trouble}\n"));
+    troubled.chain(unfit).chain(timed).collect()
+}
+
+/// Every volume that a node cannot serve, as a phrase that begins with its number.
+pub fn volume_troubles(status: &pb::StatusReply) -> impl Iterator<Item = String> {
+    status.nodes.iter().flat_map(|node| {
+        node.volume_troubles.iter().map(|trouble| {
+            format!("{} is {} on node {}: {}", trouble.volume, trouble.state, node.id, trouble.why)
+        })
+    })
+}
+
+/// True if the answering node cannot serve one of its volumes.
+fn lacks_storage(status: &pb::StatusReply) -> bool {
+    status.nodes.iter().any(|node| node.id == status.node && !node.volume_troubles.is_empty())
 }
 
 /// The cluster's id, in the form that `holdfast cluster init` takes.
@@ -146,6 +162,7 @@ fn service(status: &pb::StatusReply) -> &'static str {
         (true, _) => "serving",
         (false, true) => "DRAINED: it serves nobody until `holdfast node resume`",
         (false, false) if !status.listen_trouble.is_empty() => "NOT SERVING: it cannot listen",
+        (false, false) if lacks_storage(status) => "NOT SERVING: it lacks its storage",
         (false, false) => "NOT SERVING: no quorum, or not ready",
     }
 }
@@ -196,6 +213,13 @@ pub const NODE_COLUMNS: Columns<'static, pb::Node> = &[
 
 /// A node as JSON.
 pub fn node_json(node: &pb::Node) -> Json {
+    let volume_trouble = |trouble: &pb::VolumeTrouble| {
+        Json::Record(vec![
+            ("volume", trouble.volume.into()),
+            ("state", trouble.state.as_str().into()),
+            ("why", trouble.why.as_str().into()),
+        ])
+    };
     Json::Record(vec![
         ("id", node.id.into()),
         ("name", node.name.as_str().into()),
@@ -219,6 +243,7 @@ pub fn node_json(node: &pb::Node) -> Json {
             "troubles",
             Json::List(node.troubles.iter().map(|trouble| trouble.as_str().into()).collect()),
         ),
+        ("volume_troubles", Json::List(node.volume_troubles.iter().map(volume_trouble).collect())),
         (
             "unproven_volumes",
             Json::List(node.unproven_volumes.iter().map(|volume| (*volume).into()).collect()),

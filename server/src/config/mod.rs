@@ -37,7 +37,7 @@ pub use metrics::MetricsSettings;
 pub use problem::{ConfigError, Problem};
 use reader::{Document, Section};
 pub use suggestion::nearest;
-pub use timers::Timers;
+pub use timers::{StorageTimers, Timers};
 pub use witness::WitnessSettings;
 
 /// Address at which a node serves clients if its file does not contain one.

@@ -115,6 +115,10 @@ fn problems_name_line_setting_and_remedy() {
     refused("", "1: node.id: ");
     refused(&format!("{GOOD}\n[timers]\nelection_max_ms = 900\n"), "25: timers.election_max_ms: ");
     refused(&format!("{GOOD}\n[timers]\nheartbeat_ms = 200\n"), "25: timers.heartbeat_ms: ");
+    refused(
+        &format!("{GOOD}\n[timers]\nstorage_failover_ms = 5000\n"),
+        "25: timers.storage_failover_ms: ",
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! How fast a node detects failures, and which settings contradict each other.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use holdfast_cluster::raft::{NODE_LEASE, NODE_LEASE_RENEWAL, NODE_LEASE_TIMED, Timing};
@@ -28,6 +29,76 @@ pub struct Timers {
     pub election_min: Duration,
     /// Longest time without a heartbeat after which a follower starts an election.
     pub election_max: Duration,
+    pub storage: StorageTimers,
+}
+
+/// How long nodes wait for slow storage, and for each other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StorageTimers {
+    /// A volume whose probe has no answer for this long is stalled.
+    pub stall: Duration,
+    /// How long another node must reach the storage before a node that does not gives its clients up.
+    pub failover: Duration,
+    /// A single call that takes this long on storage that answers probes is hung.
+    pub call: Duration,
+    /// A node that does not answer a request for this long is reported to the leader.
+    pub peer_silence: Duration,
+}
+
+impl Default for StorageTimers {
+    fn default() -> Self {
+        StorageTimers {
+            stall: Duration::from_secs(3),
+            failover: Duration::from_secs(10),
+            call: Duration::from_secs(180),
+            peer_silence: Duration::from_secs(5),
+        }
+    }
+}
+
+/// How much later than `stall` a node's report may be known to the others: it has to notice a reason for a probe first.
+const STALL_REPORT_DELAY: Duration = Duration::from_secs(4);
+
+impl StorageTimers {
+    fn read(section: &Section<'_>) -> Option<StorageTimers> {
+        let or = StorageTimers::default();
+        let stall = timer(section, "storage_stall_ms", 1_000..=600_000, or.stall);
+        let failover = timer(section, "storage_failover_ms", 1_000..=86_400_000, or.failover);
+        let call = timer(section, "storage_call_ms", 5_000..=86_400_000, or.call);
+        // A request gives up on a silent node after 10 s.
+        let peer_silence = timer(section, "peer_silence_ms", 2_000..=9_000, or.peer_silence);
+        Some(StorageTimers {
+            stall: stall?,
+            failover: failover?,
+            call: call?,
+            peer_silence: peer_silence?,
+        })
+    }
+
+    /// The lines of settings that differ from their defaults. Older versions refuse a file that names them.
+    fn to_toml(self) -> String {
+        let or = StorageTimers::default();
+        let all = [
+            ("storage_stall_ms", self.stall, or.stall),
+            ("storage_failover_ms", self.failover, or.failover),
+            ("storage_call_ms", self.call, or.call),
+            ("peer_silence_ms", self.peer_silence, or.peer_silence),
+        ];
+        let changed = all.into_iter().filter(|(_, value, default)| value != default);
+        changed.map(|(key, value, _)| format!("{key} = {}\n", value.as_millis())).collect()
+    }
+}
+
+/// Reads one timer. None if its value is wrong.
+fn timer(
+    section: &Section<'_>,
+    key: &'static str,
+    millis: RangeInclusive<u64>,
+    default: Duration,
+) -> Option<Duration> {
+    let left_out = section.absent(key);
+    let read = section.optional(key, |value| value.number(millis));
+    if left_out { Some(default) } else { read.map(Duration::from_millis) }
 }
 
 impl Default for Timers {
@@ -36,12 +107,13 @@ impl Default for Timers {
             heartbeat: Duration::from_millis(50),
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
+            storage: StorageTimers::default(),
         }
     }
 }
 
 impl From<Timers> for Timing {
-    fn from(Timers { heartbeat, election_min, election_max }: Timers) -> Timing {
+    fn from(Timers { heartbeat, election_min, election_max, .. }: Timers) -> Timing {
         Timing { heartbeat, election_min, election_max }
     }
 }
@@ -50,19 +122,17 @@ impl Timers {
     /// Reads the section `[timers]`. Missing settings have their default.
     pub(super) fn read(section: &Section<'_>) -> Option<Timers> {
         let or = Timers::default();
-        let timer = |key, default: Duration| {
-            let left_out = section.absent(key);
-            let read = section.optional(key, |value| value.number(10..=60_000));
-            if left_out { Some(default) } else { read.map(Duration::from_millis) }
-        };
+        let timer = |key, default| timer(section, key, 10..=60_000, default);
         let heartbeat = timer("heartbeat_ms", or.heartbeat);
         let election_min = timer("election_min_ms", or.election_min);
         let election_max = timer("election_max_ms", or.election_max);
+        let storage = StorageTimers::read(section);
         section.finish();
         let timers = Timers {
             heartbeat: heartbeat?,
             election_min: election_min?,
             election_max: election_max?,
+            storage: storage?,
         };
         for (key, what) in timers.conflicts() {
             section.wrong(key, &what);
@@ -103,16 +173,27 @@ impl Timers {
             );
             conflicts.push(("election_max_ms", what));
         }
+        let shortest = self.storage.stall + STALL_REPORT_DELAY;
+        if self.storage.failover < shortest {
+            let what = format!(
+                "{} is too short: the other nodes need time to notice that their storage is \
+                 stalled, too, so it is at least {}",
+                self.storage.failover.as_millis(),
+                shortest.as_millis()
+            );
+            conflicts.push(("storage_failover_ms", what));
+        }
         conflicts
     }
 
     /// The section `[timers]`.
     pub(super) fn to_toml(self) -> String {
         format!(
-            "[timers]\nheartbeat_ms = {}\nelection_min_ms = {}\nelection_max_ms = {}\n",
+            "[timers]\nheartbeat_ms = {}\nelection_min_ms = {}\nelection_max_ms = {}\n{}",
             self.heartbeat.as_millis(),
             self.election_min.as_millis(),
-            self.election_max.as_millis()
+            self.election_max.as_millis(),
+            self.storage.to_toml()
         )
     }
 }

@@ -60,6 +60,10 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
         let result = step(node, duty).await;
         drop(permit);
         match result {
+            // The duty stays in the log, and passes to another node when this life ends.
+            Err(VfsError::Unavailable) if node.storage.is_lost(volume_of(&duty.kind)) => {
+                return result;
+            }
             Err(VfsError::Unavailable) if !planted::is(PlantedBug::UnansweredStepFails) => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -136,6 +140,11 @@ fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
             error,
             VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
         )
+}
+
+fn volume_of(kind: &DutyKind) -> VolumeId {
+    let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind;
+    file.volume
 }
 
 /// What a step does, and the path that it concerns, for logs.

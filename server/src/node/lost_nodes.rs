@@ -1,9 +1,9 @@
-//! Whether the lock of a file may belong to a lost node. Waiting for such a lock is worthwhile.
+//! Whether the lock of a file may belong to a lost or stalled node. Waiting for such a lock is worthwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::command::FenceProof;
+use holdfast_cluster::command::{FenceProof, VolumeTroubleKind};
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus};
 
 use crate::ports::{Clock, Cluster};
@@ -27,18 +27,28 @@ impl std::fmt::Debug for LostNodes {
 
 impl LockHolders for LostNodes {
     fn holder(&self, waited: Duration) -> LockHolder {
-        // An operation that waits is in flight, and a node that has such operations without a lease
-        // is ended.
-        if !self.cluster.node_lease().holds(self.clock.boot()) {
-            return LockHolder::Unknown;
+        // An operation that waits is in flight. With timed volumes, a node that has such operations
+        // without a lease is ended.
+        let lease = self.cluster.node_lease();
+        if !lease.holds(self.clock.boot()) {
+            let may_wait = lease.takeover_needs_proof() && !lease.is_fenced();
+            return if may_wait { LockHolder::Lost } else { LockHolder::Unknown };
         }
         let me = self.cluster.life().node;
-        let is_lost = |(node, record): (_, &NodeRecord)| node != me && may_hold(record, waited);
+        let is_lost = |(node, record): (_, &NodeRecord)| {
+            is_stalled(record) || node != me && may_hold(record, waited)
+        };
         match self.cluster.state().nodes().any(is_lost) {
             true => LockHolder::Lost,
             false => LockHolder::Alive,
         }
     }
+}
+
+/// True if the node waits for its storage, perhaps while it holds a lock.
+fn is_stalled(record: &NodeRecord) -> bool {
+    let mut troubles = record.volume_troubles.iter();
+    !record.has_ended() && troubles.any(|trouble| trouble.kind == VolumeTroubleKind::Stalled)
 }
 
 /// True if the storage may keep locks of the node's last incarnation.
@@ -58,8 +68,8 @@ fn may_hold(record: &NodeRecord, waited: Duration) -> bool {
 mod tests {
     use std::collections::BTreeMap;
 
-    use holdfast_cluster::command::Command;
-    use holdfast_proto::types::NodeId;
+    use holdfast_cluster::command::{Command, VolumeTrouble};
+    use holdfast_proto::types::{NodeId, VolumeId};
 
     use super::*;
     use crate::smb::testing;
@@ -82,5 +92,17 @@ mod tests {
         assert_eq!(holder(60), LockHolder::Alive, "it is back");
         cluster.node_lease().lapse(node.clock.boot());
         assert_eq!(holder(0), LockHolder::Unknown);
+    }
+
+    #[tokio::test]
+    async fn locks_are_awaited_while_a_node_waits_for_its_storage() {
+        let (node, cluster) = testing::node(BTreeMap::new());
+        let lost = LostNodes { cluster: cluster.clone(), clock: node.clock.clone() };
+        let kind = VolumeTroubleKind::Stalled;
+        let troubles = vec![VolumeTrouble { volume: VolumeId(1), kind, why: String::new() }];
+        cluster.apply(Command::ReportVolumes { troubles });
+        assert_eq!(lost.holder(Duration::from_secs(120)), LockHolder::Lost);
+        cluster.apply(Command::ReportVolumes { troubles: Vec::new() });
+        assert_eq!(lost.holder(Duration::from_secs(120)), LockHolder::Alive);
     }
 }

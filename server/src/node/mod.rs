@@ -17,6 +17,7 @@ pub mod places;
 pub mod request;
 pub mod service;
 pub mod session;
+pub mod storage_health;
 pub mod tunnel_cache;
 pub mod witness;
 
@@ -52,6 +53,7 @@ use crate::node::opens::gate::Gate;
 use crate::node::opens::syncs::Syncs;
 use crate::node::service::{Service, TroubleReport};
 use crate::node::session::SessionTable;
+use crate::node::storage_health::StorageHealth;
 use crate::node::tunnel_cache::TunnelCache;
 use crate::node::witness::Witness;
 use crate::ports::{Clock, Cluster, Random, Vfs};
@@ -84,6 +86,8 @@ pub struct Node {
     pub service: Service,
     /// Progress and results of the tests between hosts.
     pub coherence: CoherenceStatus,
+    /// Whether this node reaches its volumes.
+    pub storage: StorageHealth,
     /// Counters for monitoring.
     pub metrics: Metrics,
     /// The floating addresses that this node holds.
@@ -139,6 +143,7 @@ impl Node {
             syncs: Arc::default(),
             service: Service::default(),
             coherence: CoherenceStatus::default(),
+            storage: StorageHealth::new(volumes.keys().copied()),
             metrics: Metrics::default(),
             addresses: NodeAddresses::default(),
             audit: AuditLog::default(),
@@ -262,6 +267,11 @@ impl Node {
     pub fn storage_refuses(&self) {
         tracing::error!("the storage refuses this node: it was fenced and has to restart");
         self.cluster.node_lease().set_fenced();
+    }
+
+    /// True while clients are to use other nodes: this one is drained, or lacks its storage.
+    pub fn turns_clients_away(&self) -> bool {
+        self.service.is_withdrawn() || self.storage.turns_clients_away()
     }
 
     /// Returns a FileId.Volatile that this node has never used. 0 and all ones are never used.

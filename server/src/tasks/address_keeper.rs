@@ -218,7 +218,8 @@ impl AddressKeeper {
         }
         let life = self.node.cluster.life();
         let service = &self.node.service;
-        let serves = service.is_listening() && !service.is_withdrawn() && !self.stop.is_raised();
+        let serves =
+            service.is_listening() && !self.node.turns_clients_away() && !self.stop.is_raised();
         let carries = serves && now >= self.failed_until;
         if carries != state.addresses().is_carrier(life) {
             self.say(None, Command::CarryAddresses { life, carries });

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::raft::{self, Effects};
 use holdfast_cluster::signal::Signal;
@@ -68,6 +69,14 @@ impl Incarnation {
                 "not everything has drained; the others will have to see this process end"
             );
         }
+        member.shutdown().await;
+    }
+
+    /// Ends a node whose mount is dead, so that it need not be fenced. There is no time limit: the node leaves only after
+    /// all of its storage calls have returned, and votes until the log has recorded that.
+    pub async fn end_without_storage(&self, member: &raft::Node) {
+        while !self.drain().await {}
+        while member.leave().await == Err(SubmitError::Unknown) {}
         member.shutdown().await;
     }
 

@@ -1,4 +1,4 @@
-//! Background work of a node: effects of log entries, answers to other nodes, floating addresses and repair.
+//! Background work of a node: effects of log entries, answers to other nodes, floating addresses, probes of the storage and repair.
 
 pub mod address_keeper;
 #[cfg(not(madsim))]
@@ -7,3 +7,4 @@ pub mod effects;
 pub mod incarnation;
 pub mod peer_responder;
 pub mod reconciler;
+pub mod storage_monitor;

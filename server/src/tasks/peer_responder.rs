@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::FutureExt;
 use holdfast_cluster::command::{Command, EndHow, NodeLife, OpenRef};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
@@ -19,7 +20,7 @@ use crate::doctor::answering;
 use crate::node::active_work::WorkItem;
 use crate::node::caching::break_wait;
 use crate::node::session::{end_open, end_session};
-use crate::node::{Node, duties, service};
+use crate::node::{Node, duties, service, storage_health};
 use crate::ports::{PeerHandler, PeerReply, PeerRequest};
 
 /// How long a withdrawal may take before the answer is "not now".
@@ -29,7 +30,7 @@ const WITHDRAW_WAIT: Duration = Duration::from_secs(1);
 const LISTEN_WAIT: Duration = Duration::from_millis(500);
 /// How often this node checks why an answer takes so long. Shorter than the timeout of the node
 /// that asks.
-const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const STORAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Answers requests for one node. Before the node serves, and after its end, every answer is "not
 /// now".
@@ -57,17 +58,18 @@ impl PeerHandler for PeerResponder {
                 if !planted::is(PlantedBug::BarrierBeforeApplied) {
                     node.cluster.wait_applied(index).await;
                 }
-                node.gate.drain_file(file).await;
-                PeerReply::Done
+                let drained = node.gate.drain_file(file, index).map(|()| PeerReply::Done);
+                unless_waiting_for_storage(&node, None, drained).await
             }
             PeerRequest::Release { open, session } => {
-                unless_syncing(&node, session, release(&node, open, session)).await
+                unless_waiting_for_storage(&node, Some(session), release(&node, open, session))
+                    .await
             }
             PeerRequest::CloseOpen { open, session } => {
-                unless_syncing(&node, session, close(&node, open, session)).await
+                unless_waiting_for_storage(&node, Some(session), close(&node, open, session)).await
             }
             PeerRequest::EndSession { session } => {
-                unless_syncing(&node, session, end(&node, session)).await
+                unless_waiting_for_storage(&node, Some(session), end(&node, session)).await
             }
             PeerRequest::BreakTold { client_guid, key, epoch, index } => {
                 if !planted::is(PlantedBug::BreakToldBeforeApplied) {
@@ -97,7 +99,9 @@ impl PeerHandler for PeerResponder {
             },
             PeerRequest::GiveBack { dir } => match node.cluster.give_back(dir).await {
                 Ok(()) => PeerReply::Done,
-                Err(_) => PeerReply::NotNow,
+                Err(_) if storage_health::is_worth_waiting_for(&node) => PeerReply::NotNow,
+                // The return waits for storage steps. Silence has this node fenced.
+                Err(_) => std::future::pending().await,
             },
             PeerRequest::Examine(question) => {
                 answering::answer(&node, &self.benches, &question).await
@@ -106,18 +110,22 @@ impl PeerHandler for PeerResponder {
     }
 }
 
-/// Returns the answer, or "not now" while only a sync of written data delays it. This node would be
-/// fenced if it did not answer. Work that was begun goes on.
-async fn unless_syncing(
+/// Returns the answer, or "not now" while this node waits for its storage. It stays silent, and is
+/// fenced, only if that helps. Work that was begun goes on.
+async fn unless_waiting_for_storage(
     node: &Node,
-    session: SessionId,
+    session: Option<SessionId>,
     answer: impl Future<Output = PeerReply>,
 ) -> PeerReply {
     let mut answer = pin!(answer);
+    let waits_for_storage = || {
+        storage_health::has_waited_for(node, storage_health::SLOW)
+            || session.is_some_and(|session| node.syncs.hold_up(session, node.clock.boot()))
+    };
     loop {
-        match timeout(SYNC_POLL_INTERVAL, &mut answer).await {
+        match timeout(STORAGE_POLL_INTERVAL, &mut answer).await {
             Ok(reply) => return reply,
-            Err(_) if node.syncs.hold_up(session, node.clock.boot()) => {
+            Err(_) if waits_for_storage() && storage_health::is_worth_waiting_for(node) => {
                 return PeerReply::NotNow;
             }
             Err(_) => {}
@@ -222,8 +230,12 @@ mod tests {
         let (node, _) = testing::node(BTreeMap::new());
         let session = SessionId(7);
         let _syncing = node.syncs.begin(session, node.clock.boot());
-        let asked =
-            |session| timeout(SYNC_POLL_INTERVAL * 3, unless_syncing(&node, session, pending()));
+        let asked = |session| {
+            timeout(
+                STORAGE_POLL_INTERVAL * 3,
+                unless_waiting_for_storage(&node, Some(session), pending()),
+            )
+        };
         assert_eq!(asked(session).await, Ok(PeerReply::NotNow));
         assert!(asked(SessionId(8)).await.is_err());
         testing::move_clocks(Duration::from_secs(120));

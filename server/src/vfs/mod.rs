@@ -205,6 +205,15 @@ pub struct Overwrite {
     pub stable: bool,
 }
 
+/// What a probe asks of the storage.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ProbeDepth {
+    /// Any answer, which may come from a cache.
+    Read,
+    /// A stable write to a file that only this node uses.
+    Write,
+}
+
 /// One volume of the shared storage, as one node sees it.
 ///
 /// Each `name` argument is one component. A new name is checked against the name rules
@@ -449,6 +458,12 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// True if files can share blocks. [`VfsFile::copy_from`] then copies no data for whole blocks.
     fn shares_blocks(&self) -> bool {
         false
+    }
+
+    /// Tests whether this node reaches the storage. [`VfsError::Unavailable`] means that it has not answered. Any other
+    /// error means that the mount is dead: all other calls then fail with [`VfsError::Unavailable`], for good.
+    async fn probe(&self, by: Issuer, _depth: ProbeDepth) -> VfsResult<()> {
+        self.statistics(by).await.map(drop)
     }
 
     /// Sizes of the volume.

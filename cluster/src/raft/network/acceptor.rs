@@ -34,6 +34,7 @@ use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::membership::folder_identity::FolderIdentities;
 use crate::raft::node_lease::lessor::Condition;
+use crate::raft::node_lease::reports::FenceRequester;
 use crate::raft::shutdown::Shutdown;
 
 /// The services that a node offers its peers, apart from Raft itself.
@@ -47,8 +48,8 @@ pub trait Services: Send + Sync {
     async fn renew(&self, life: NodeLife, condition: Condition) -> pb::Renewed;
     /// Records the boot id of the host on which a node runs.
     fn heard_from_boot(&self, node: u64, boot_id: String);
-    /// Records that a node holds up a barrier.
-    fn stuck(&self, life: NodeLife);
+    /// Records that a node is to be fenced although it renews its lease.
+    fn stuck(&self, life: NodeLife, by: FenceRequester);
     /// Takes the next step of a change of the members, if this node leads.
     async fn change_members(&self, change: MemberChange) -> pb::MembersChanged;
     /// Forwards a request to a node that the requesting node cannot reach.
@@ -372,7 +373,11 @@ impl Asked {
                 Body::Renewed(renewed)
             }
             Body::Stuck(stuck) => {
-                services.stuck(life_from(stuck.life)?);
+                let by = match stuck.ordered {
+                    true => FenceRequester::Administrator,
+                    false => FenceRequester::Node(NodeId(self.peer)),
+                };
+                services.stuck(life_from(stuck.life)?, by);
                 Body::Done(pb::Done {})
             }
             Body::ChangeMembers(change) => {

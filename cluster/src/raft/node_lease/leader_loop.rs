@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::lessor::Lessor;
+use super::reports::Voters;
 use super::timed::TimedEnds;
 use super::{FENCER_PATIENCE, RENEWAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeLife};
@@ -30,7 +31,7 @@ use crate::raft::node_lease::incarnations::IncarnationStatus;
 use crate::raft::submit::submitter::Submitter;
 use crate::shared_ticks;
 use crate::sometimes;
-use crate::state::State;
+use crate::state::{NodeStatus, State};
 
 /// Interval of the leader's rounds.
 const ROUND: Duration = Duration::from_millis(50);
@@ -85,6 +86,7 @@ impl LeaderLoop {
             before = now;
             let Ok(leader) = self.submitter.raft.as_leader() else {
                 self.grants.end();
+                self.grants.note_not_leading(now);
                 self.under_way.suspicions.lock().clear();
                 alone_since = None;
                 let (leader, term) = {
@@ -114,6 +116,7 @@ impl LeaderLoop {
             }
             if !self.is_followed().await {
                 alone_since.get_or_insert(now);
+                self.grants.note_not_leading(now);
                 continue;
             }
             if let Some(since) = alone_since.take() {
@@ -206,7 +209,28 @@ impl LeaderLoop {
         true
     }
 
+    /// The voters, and those of them that a majority can rely on.
+    fn voters(&self, state: &State) -> Voters {
+        let is_connected = |node: NodeId| {
+            let link = self.submitter.links.get(node.0);
+            node == self.submitter.node || link.is_some_and(|link| link.machine_version().is_some())
+        };
+        let works = |member: &&Member| match state.node(member.node) {
+            // A node that waits for its storage votes without a life.
+            Some(record) if record.has_ended() => {
+                !record.volume_troubles.is_empty() && is_connected(member.node)
+            }
+            Some(record) => record.status == NodeStatus::Live && is_connected(member.node),
+            None => member.arbiter && is_connected(member.node),
+        };
+        let mut members = self.roster.members();
+        members.retain(|member| member.votes);
+        let working = members.iter().filter(works).map(|member| member.node).collect();
+        Voters { total: members.len(), working }
+    }
+
     fn watch(&self, state: &State, now: Duration) {
+        self.grants.decide_requests(|| self.voters(state));
         for (life, standing) in incarnations::all(state) {
             match standing {
                 // This node renews its lease at itself, so only a report that it holds up a barrier counts against it.
@@ -286,8 +310,8 @@ fn fencers(state: &State, victim: NodeLife, me: NodeId) -> Vec<NodeId> {
         })
         .map(|(life, _)| life.node)
         .collect();
-    // An arbiter has no life, and fences no other node.
-    if victim.node != me && state.node(me).is_some() {
+    // An arbiter has no life, nor has a node that waits for its storage. They fence no other node.
+    if victim.node != me && state.node(me).is_some_and(|record| !record.has_ended()) {
         fencers.insert(0, me);
     }
     // A stable sort: this node stays first among its equals.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use super::expiry::NodeLeaseExpiry;
 use super::progress::Progress;
+use super::reports::{FenceRequester, FenceRequests, Voters};
 use super::{LENGTH, RENEWAL, SUSPECT_AFTER};
 use crate::command::{Command, NodeLife};
 use crate::planted::{self, PlantedBug};
@@ -28,9 +29,8 @@ use crate::state::State;
 /// How long a command of the leader's own may take.
 const SUBMIT_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a report of a node that holds up a barrier counts. By then there is a proof, or the
-/// grant was withdrawn and nothing waits for the node any more.
-const STUCK: Duration = Duration::from_secs(15);
+/// The most time that other nodes get to reconnect after this node was without a quorum.
+const RECONNECT_GRACE_MAX: Duration = Duration::from_secs(5);
 
 /// How long after its missed renewals a fencer counts as gone.
 const FENCER_GONE: Duration = Duration::from_secs(15);
@@ -86,6 +86,8 @@ pub struct Lessor {
     clock: Arc<dyn Clock>,
     granted: Arc<NodeLeaseExpiry>,
     book: Mutex<Book>,
+    /// Until when no node is suspected for missed renewals, and no report counts. It outlasts terms.
+    grace_until: Mutex<Duration>,
 }
 
 #[derive(Default)]
@@ -94,8 +96,8 @@ struct Book {
     term: Option<u64>,
     /// When each incarnation is to be suspected, unless it renews before.
     suspect_at: BTreeMap<NodeLife, Duration>,
-    /// Incarnations that were reported to hold up a barrier, and until when that counts.
-    stuck: BTreeMap<NodeLife, Duration>,
+    /// Incarnations that are to be fenced although they renew.
+    requests: FenceRequests,
     /// Incarnations whose log is fit to lead, as their last renewal said.
     fit: BTreeSet<NodeLife>,
     /// Suspicions being cleared.
@@ -113,7 +115,13 @@ impl Lessor {
         clock: Arc<dyn Clock>,
         granted: Arc<NodeLeaseExpiry>,
     ) -> Arc<Lessor> {
-        Arc::new(Lessor { submitter, clock, granted, book: Mutex::new(Book::default()) })
+        Arc::new(Lessor {
+            submitter,
+            clock,
+            granted,
+            book: Mutex::default(),
+            grace_until: Mutex::default(),
+        })
     }
 
     /// Answers a renewal.
@@ -242,8 +250,17 @@ impl Lessor {
     /// whole lease.
     pub fn is_overdue(&self, life: NodeLife, now: Duration) -> bool {
         let mut book = self.book.lock();
-        book.stuck.contains_key(&life)
-            || *book.suspect_at.entry(life).or_insert(now + LENGTH) <= now
+        let suspect_at = *book.suspect_at.entry(life).or_insert(now + LENGTH);
+        book.requests.is_accepted(life) || suspect_at.max(*self.grace_until.lock()) <= now
+    }
+
+    /// Records that this node leads no quorum at `now`. If its own lease has ended, too, the whole network may be down.
+    /// Nodes then come back one by one, as their connections are retried: the longer the outage, the later.
+    pub fn note_not_leading(&self, now: Duration) {
+        let deadline = self.submitter.lease.deadline();
+        if !deadline.is_zero() && deadline < now {
+            *self.grace_until.lock() = now + (now - deadline).min(RECONNECT_GRACE_MAX);
+        }
     }
 
     /// Whether `life` said that its log is fit to lead.
@@ -251,9 +268,9 @@ impl Lessor {
         self.book.lock().fit.contains(&life)
     }
 
-    /// Whether `life` was reported to hold up a barrier.
+    /// Whether `life` is to be fenced although it renews.
     pub fn is_stuck(&self, life: NodeLife) -> bool {
-        self.book.lock().stuck.contains_key(&life)
+        self.book.lock().requests.is_accepted(life)
     }
 
     /// Postpones all suspicions by `by`, because this node itself was not running.
@@ -279,10 +296,19 @@ impl Lessor {
         }
     }
 
-    /// Has `life` suspected although it renews: it holds up a barrier, or an administrator wants it fenced.
-    pub fn doubt_now(&self, life: NodeLife) {
-        let until = self.clock.boot() + STUCK;
-        if self.book.lock().stuck.insert(life, until).is_none() {
+    /// Asks that `life` be suspected although it renews.
+    pub fn request_fence(&self, life: NodeLife, by: FenceRequester) {
+        let now = self.clock.boot();
+        // The reporter may have counted an outage of the network as the other node's silence.
+        if by == FenceRequester::Administrator || *self.grace_until.lock() <= now {
+            self.book.lock().requests.add(life, by, now);
+        }
+    }
+
+    /// Decides which of these requests are followed.
+    pub fn decide_requests(&self, voters: impl FnOnce() -> Voters) {
+        let accepted = self.book.lock().requests.decide(voters);
+        for life in accepted {
             sometimes!("renews_and_is_to_be_fenced_all_the_same");
             tracing::warn!(
                 ?life,
@@ -299,7 +325,7 @@ impl Lessor {
         book.suspect_at.retain(|life, _| keep(*life));
         book.fit.retain(|life| keep(*life));
         book.behind.retain(|life| keep(*life));
-        book.stuck.retain(|life, until| now < *until && keep(*life));
+        book.requests.expire(now, keep);
     }
 
     fn hear(&self, life: NodeLife) {
@@ -310,7 +336,7 @@ impl Lessor {
     fn clear_suspicion(self: &Arc<Self>, life: NodeLife) {
         {
             let mut book = self.book.lock();
-            if book.stuck.contains_key(&life) || !book.clearing.insert(life) {
+            if book.requests.is_accepted(life) || !book.clearing.insert(life) {
                 return;
             }
         }

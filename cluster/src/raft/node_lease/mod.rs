@@ -5,6 +5,7 @@
 //! - `leader_loop` watches the other nodes, on the leader.
 //! - `expiry` is the leader's record of the leases that it granted. An end that only a command proves waits there until
 //!   the lease has expired.
+//! - `reports` decides which nodes are fenced although they renew.
 //! - `timed` ends lives by an expired lease alone, where shares allow that.
 //! - `progress` determines how far a node that renews must have applied the log.
 //! - `fencing` prepares for the end of other incarnations, and proves it, on every node.
@@ -18,6 +19,7 @@ pub mod leader_loop;
 pub mod lessor;
 mod progress;
 pub mod renewal;
+pub mod reports;
 mod timed;
 
 use std::time::Duration;
@@ -28,8 +30,8 @@ pub use crate::handle::NODE_LEASE_LENGTH as LENGTH;
 pub const OWN_LENGTH: Duration = Duration::from_millis(750);
 /// How often a node renews.
 pub const RENEWAL: Duration = Duration::from_millis(250);
-/// How long storage operations may continue after the lease under which they began. If some have not ended by then, the
-/// node ends its process.
+/// How long storage operations may continue after the lease under which they began, in a cluster with timed volumes. If
+/// some have not ended by then, the node ends its process.
 pub const DRAIN: Duration = Duration::from_millis(1000);
 /// How long the lease of a life must have expired before timed volumes are taken over without a proof. By then, its
 /// operations have drained, or its process has noticed that they have not, and has ended.

@@ -35,6 +35,9 @@ impl Renewal {
         let lease = renewal.submitter.lease.clone();
         let begun = renewal.clock.boot();
         while !lease.is_fenced() {
+            lease.set_takeover_needs_proof(
+                renewal.submitter.replica.state().timed_volumes().is_empty(),
+            );
             // A renewal that is slow must not hold up the next one: each counts from its own
             // sending.
             tokio::spawn(renewal.clone().renew());

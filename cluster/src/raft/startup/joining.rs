@@ -1,23 +1,28 @@
 //! How a running node begins its life in the cluster: a new one is made a member first, and every node joins.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
+use holdfast_proto::types::{FileKey, Incarnation, NodeId, VolumeId};
 use tokio::time::{Instant, sleep};
 
 use super::start::{Parts, StartError, Starting};
 use crate::command::{Command, FenceProof, NodeIdentity, NodeLife, SubmitId};
 use crate::handle::SubmitError;
 use crate::outcome::{Outcome, Refusal};
+use crate::peer::{PeerReply, PeerRequest};
 use crate::raft::Raft;
 use crate::raft::log_health::LogHealth;
 use crate::raft::membership::Roster;
 use crate::raft::membership::folder_identity::{forgot, removed};
-use crate::raft::network::Links;
+use crate::raft::network::{Links, question_to, reply_from};
 use crate::raft::node_lease::{TIMED, incarnations};
+use crate::raft::submit::questions;
+use crate::state::limits;
+use crate::version;
 
 /// How long one attempt to join may take; attempts go on until there is a quorum.
 const JOIN_LIMIT: Duration = Duration::from_secs(10);
@@ -30,6 +35,10 @@ const CLOSE: Duration = Duration::from_millis(250);
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a fencer of this node's own brought no proof.
 const FENCE_AGAIN: Duration = Duration::from_secs(1);
+/// How long another node may take to show that it serves.
+const PEER_ANSWER: Duration = Duration::from_secs(1);
+/// How long a node waits for its storage before it reports that, and the pause between two reports.
+const REPORT_PAUSE: Duration = Duration::from_secs(1);
 /// How often a node without a quorum logs which members are missing.
 const SAY_AGAIN: Duration = Duration::from_secs(5);
 /// How often a node that waits to be made a member checks whether it is one.
@@ -73,6 +82,7 @@ impl Starting {
         if replica.state().is_removed(node) {
             return Err(StartError::TurnedAway(removed(node.0)));
         }
+        self.wait_for_storage(parts).await;
         self.catch_up(parts).await?;
         let mut id = self.join_id();
         let identity = self.config.identity.clone();
@@ -112,6 +122,35 @@ impl Starting {
                 ),
                 Err(SubmitError::Ended) => return Err(StartError::Closed),
             }
+        }
+    }
+
+    /// Waits until the node has all of its volumes, because any life may be given storage steps of other nodes. Meanwhile
+    /// the node votes, and the log records what it waits for.
+    async fn wait_for_storage(&self, parts: &Parts) {
+        let mut next_report = Instant::now() + REPORT_PAUSE;
+        loop {
+            let mut troubles = self.ports.storage.troubles();
+            if troubles.is_empty() {
+                parts.waits_for_storage.store(false, Ordering::Release);
+                return;
+            }
+            if Instant::now() >= next_report {
+                parts.waits_for_storage.store(true, Ordering::Release);
+                limits::fit_volume_troubles(&mut troubles);
+                let state = parts.submitter.replica.state();
+                let is_news = state
+                    .node(self.config.node)
+                    .is_some_and(|record| record.has_ended() && record.volume_troubles != troubles);
+                if is_news && state.version() >= version::VOLUME_HEALTH {
+                    let command = Command::ReportVolumes { troubles };
+                    let outcome =
+                        parts.submitter.submit_as(self.join_id(), command, REPORT_PAUSE).await;
+                    tracing::debug!(?outcome, "reported the volumes that this node waits for");
+                }
+                next_report = Instant::now() + REPORT_PAUSE;
+            }
+            sleep(STATE_POLL_INTERVAL).await;
         }
     }
 
@@ -160,8 +199,8 @@ impl Starting {
         SubmitId { node: self.config.node, incarnation: Incarnation(0), sequence }
     }
 
-    /// Waits until another node has fenced this node's earlier life, or fences it itself. Returns the proof for the
-    /// join.
+    /// Waits until another node has fenced this node's earlier life. Only if no other node runs that could do so, this
+    /// one does. Returns the proof for the join.
     async fn await_end_of_earlier_life(&self, parts: &Parts) -> FenceProof {
         let (node, replica) = (self.config.node, &parts.submitter.replica);
         tracing::info!(%node, "waiting until this node's earlier incarnation is fenced");
@@ -196,11 +235,34 @@ impl Starting {
                 sleep(STATE_POLL_INTERVAL).await;
                 continue;
             }
+            if !has_rebooted && self.is_another_node_serving(parts).await {
+                sleep(STATE_POLL_INTERVAL).await;
+                continue;
+            }
             match self.fence_earlier_life(parts, life, &record.identity).await {
                 Some(proof) => return proof,
                 None => sleep(FENCE_AGAIN).await,
             }
         }
+    }
+
+    /// True if the life of another node answers. After all nodes were stopped, the log still shows their lives as live.
+    async fn is_another_node_serving(&self, parts: &Parts) -> bool {
+        // Every version passes an empty barrier at once, but only while it serves.
+        let request = PeerRequest::Barrier { file: FileKey::default(), index: 0 };
+        let state = parts.submitter.replica.state();
+        for (node, record) in state.nodes() {
+            if node == self.config.node || record.has_ended() {
+                continue;
+            }
+            let question = question_to(0, PEER_ANSWER, &request);
+            let answer =
+                questions::ask(&parts.submitter.links, node.0, question, PEER_ANSWER).await;
+            if answer.is_ok_and(|answer| reply_from(answer) == PeerReply::Done) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Fences each group of volumes. The last proof is returned for the join, so that both are one entry. Those before

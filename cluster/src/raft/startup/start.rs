@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_proto::types::{Guid, NodeId};
@@ -21,7 +21,7 @@ use crate::handle::NodeLease;
 use crate::kv::Kv;
 use crate::outcome::Refusal;
 use crate::peer::PeerHandler;
-use crate::ports::{Clock, Fencer, Random};
+use crate::ports::{Clock, Fencer, Random, StorageCheck};
 use crate::raft::Raft;
 use crate::raft::config::NodeConfig;
 use crate::raft::deciding::tick_alone;
@@ -134,6 +134,7 @@ pub struct Ports {
     pub clock: Arc<dyn Clock>,
     pub random: Arc<dyn Random>,
     pub fencer: Arc<dyn Fencer>,
+    pub storage: Arc<dyn StorageCheck>,
     pub peer_handler: Arc<dyn PeerHandler>,
 }
 
@@ -149,7 +150,7 @@ impl Node {
     /// holds the exclusive lock of the data directory, which proves that earlier processes of this node have ended.
     ///
     /// # Errors
-    /// See [`StartError`]. A missing quorum is no error: the node waits for it.
+    /// See [`StartError`]. A missing quorum or missing storage is no error: the node waits for it.
     pub async fn start(config: NodeConfig, ports: Ports) -> Result<Started, StartError> {
         Node::start_visibly(config, ports, Arc::default()).await
     }
@@ -404,7 +405,9 @@ impl Starting {
             under_way: Arc::new(UnderWay::default()),
         };
         self.closing.spawn(duties.run());
+        let waits_for_storage = Arc::<AtomicBool>::default();
         let watch = LogWatch {
+            waits_for_storage: waits_for_storage.clone(),
             known: known.clone(),
             own: (speaker.node, speaker.log.life()),
             health: log.clone(),
@@ -418,7 +421,7 @@ impl Starting {
         self.closing.spawn(watch.run());
         let changes = MemberChanges::new(submitter.clone(), roster.clone(), links.clone());
         self.closing.spawn(finish_unfinished_changes(changes.clone()));
-        Parts { submitter, grants, fencing, changes, log: log.clone() }
+        Parts { submitter, grants, fencing, changes, log: log.clone(), waits_for_storage }
     }
 
     /// Serves the other nodes; resolves only if that fails.
@@ -485,4 +488,5 @@ pub(super) struct Parts {
     fencing: Arc<Fencing>,
     pub(super) changes: Arc<MemberChanges>,
     log: Arc<LogHealth>,
+    pub(super) waits_for_storage: Arc<AtomicBool>,
 }

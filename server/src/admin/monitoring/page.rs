@@ -62,6 +62,7 @@ impl Collector for Page {
             to.gauge(name, help, value)?;
         }
         to.nodes(&self.status)?;
+        to.volume_troubles(&self.status)?;
         to.requests(&self.counts)?;
         to.counter("read_bytes", "File data that clients have read", self.counts.read_bytes)?;
         to.counter(
@@ -213,6 +214,23 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
+    fn volume_troubles(&mut self, status: &pb::StatusReply) -> fmt::Result {
+        let help = "1 for each volume that a node cannot serve: stalled, missing or withheld";
+        let mut metric =
+            self.0.encode_descriptor("volume_trouble", help, None, MetricType::Gauge)?;
+        for node in &status.nodes {
+            for trouble in &node.volume_troubles {
+                let labels = [
+                    ("id", node.id.to_string()),
+                    ("volume", trouble.volume.to_string()),
+                    ("state", trouble.state.clone()),
+                ];
+                metric.encode_family(&labels)?.encode_gauge(&1_u64)?;
+            }
+        }
+        Ok(())
+    }
+
     fn requests(&mut self, counts: &Counts) -> fmt::Result {
         let rows = || counts.opcodes.iter().filter(|row| row.times.buckets.iter().any(|n| *n > 0));
         let help = "Time that requests of clients took, by command";
@@ -257,7 +275,14 @@ mod tests {
     fn the_page_is_in_the_format_of_prometheus() {
         let times = Durations::default();
         times.note(Duration::from_micros(75));
-        let node = pb::Node { id: 2, role: "votes".to_owned(), ..pb::Node::default() };
+        let stalled =
+            pb::VolumeTrouble { volume: 4, state: "stalled".to_owned(), why: String::new() };
+        let node = pb::Node {
+            id: 2,
+            role: "votes".to_owned(),
+            volume_troubles: vec![stalled],
+            ..pb::Node::default()
+        };
         let status = pb::StatusReply {
             node: 1,
             leader: 1,
@@ -278,6 +303,7 @@ mod tests {
             "holdfast_node_state{id=\"2\",state=\"down\"} 1\n",
             "holdfast_request_seconds_bucket{command=\"read\",le=\"5e-05\"} 0\n",
             "holdfast_request_errors_total{command=\"read\"} 3\n",
+            "holdfast_volume_trouble{id=\"2\",volume=\"4\",state=\"stalled\"} 1\n",
             "holdfast_read_bytes_total 7\n",
             "holdfast_commit_seconds_count 1\n",
         ] {

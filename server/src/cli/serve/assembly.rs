@@ -39,6 +39,7 @@ use crate::node::service::TroubleReport;
 use crate::tasks::domain_keeper::DomainKeeper;
 use crate::tasks::incarnation::{Incarnation, LEAVE_WAIT, leave};
 use crate::tasks::peer_responder::PeerResponder;
+use crate::tasks::storage_monitor;
 use crate::witness::WitnessService;
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -48,8 +49,8 @@ pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 pub enum Ended {
     /// The process was asked to end.
     Asked,
-    /// The storage is not the cluster's volume any more, or never was. The process has to start
-    /// anew and wait for the right storage.
+    /// A mount is dead, or is not the cluster's volume. The process has to start anew and wait for
+    /// the right storage.
     WithoutStorage,
 }
 
@@ -74,13 +75,12 @@ pub async fn run(
     let descriptors = process::descriptors_for_opens();
 
     let view = Arc::<raft::StartingView>::default();
-    let (ports, cluster_id, waits) =
+    let (ports, storage, cluster_id, waits) =
         ports(config, held, &clock, &random, &fencings, &peers).await?;
     let security = security(config, held, cluster_id, &clock)?;
     let credentials = security.credentials().cloned();
     let cluster_config = cluster_config(config, held, security, snapshots);
     let (membership, stop) = (Arc::<OnceLock<Membership>>::default(), Signal::default());
-    let storage = Arc::new(Storage::new(config, cluster_id));
     let before = BeforeJoin { view: view.clone(), last_written: held.folder.log_written() };
     let admin = admin_service(config, &membership, fencings.clone(), waits, &storage, before);
     monitoring::begin(config.metrics.as_ref(), &admin);
@@ -89,12 +89,9 @@ pub async fn run(
     let admin = admin::serve(&held.folder, admin, stop.wait());
     tokio::pin!(admin);
 
-    tokio::select! {
-        biased;
-        () = &mut asked_to_end => return Ok(Ended::Asked),
-        ended = &mut admin => return Err(admin_ended(ended)),
-        found = storage.wait() => found?,
-    }
+    // The node votes meanwhile, and joins when this has ended.
+    let awaited = storage.clone();
+    tokio::spawn(async move { awaited.wait().await });
     let cluster_thread = raft::ClusterThread::begin()?;
     cluster_thread.handle().map(|runtime| cluster_runtime.set(runtime));
     let started = tokio::select! {
@@ -216,6 +213,7 @@ impl Joined<'_> {
         let (clock, random) = (self.clock.clone(), self.random.clone());
         let node = Node::new(self.member.clone(), volumes, clock, random, self.descriptors);
         let node = Arc::new(node);
+        node.storage.set_timers(self.config.timers.storage);
         node.audit.write_to(self.config.folder.join(audit::DIRECTORY));
         node.set_host_users(Arc::new(NameService::default()));
         if self.config.allow_faults {
@@ -258,16 +256,18 @@ impl Joined<'_> {
         serving: &Serving,
         storage: &Arc<Storage>,
         feeder: Option<WatchdogFeeder>,
-        asked_to_end: Pin<&mut impl Future<Output = ()>>,
-        admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
+        mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
+        mut admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
     ) -> Result<Ended, Error> {
         let (member, own) = (&self.member, node.clone());
         let lease = member.node_lease().clone();
         let may_touch = move || lease.holds(own.clock.boot()) && !own.service.is_withdrawn();
         let collecting = tokio::spawn(storage.clone().collect_streams(may_touch));
+        // Ends with the process.
+        tokio::spawn(storage_monitor::run(node.clone()));
         let why = tokio::select! {
             biased;
-            () = asked_to_end => Ok(Ended::Asked),
+            () = &mut asked_to_end => Ok(Ended::Asked),
             // Without the log no open can be released. The nodes that take over must not wait for this one.
             halted = member.halted() => return Err(format!("this node cannot go on: {halted}").into()),
             () = node.service.retired() => {
@@ -276,11 +276,27 @@ impl Joined<'_> {
                 watchdog_device::disarm(feeder, self.config, node).await;
                 return Ok(Ended::Asked);
             }
-            ended = admin => Err(admin_ended(ended)),
+            ended = &mut admin => Err(admin_ended(ended)),
+            () = node.storage.lost() => Ok(Ended::WithoutStorage),
             unserved = storage.watch(&**member) => without_storage(unserved),
         };
         collecting.abort();
-        end(serving, member).await;
+        if let Some(witness) = &serving.witness {
+            witness.leave().await;
+        }
+        let why = match why {
+            // Calls that hang can delay this end for any time.
+            Ok(Ended::WithoutStorage) => tokio::select! {
+                biased;
+                () = serving.incarnation.end_without_storage(member) => why,
+                () = asked_to_end => Ok(Ended::Asked),
+                ended = admin => Err(admin_ended(ended)),
+            },
+            _ => {
+                serving.incarnation.end(member).await;
+                why
+            }
+        };
         watchdog_device::disarm(feeder, self.config, node).await;
         why
     }
@@ -374,14 +390,6 @@ fn without_storage(why: Unserved) -> Result<Ended, Error> {
     }
 }
 
-/// Ends the node in order.
-async fn end(serving: &Serving, member: &raft::Node) {
-    if let Some(witness) = &serving.witness {
-        witness.leave().await;
-    }
-    serving.incarnation.end(member).await;
-}
-
 /// What the admin service reports about this node besides the cluster's state.
 struct MemberView {
     member: Arc<raft::Node>,
@@ -413,6 +421,7 @@ impl NodeView for MemberView {
         lease.is_connected()
             && lease.holds(self.clock.boot())
             && !self.is_withdrawn()
+            && !self.node.storage.is_down(self.clock.boot())
             && self.node.service.is_listening()
     }
 
@@ -439,20 +448,22 @@ async fn ports(
     random: &Arc<dyn Random>,
     fencings: &Arc<FenceLog>,
     peers: &Arc<PeerResponder>,
-) -> Result<(raft::Ports, Guid, bool), Error> {
+) -> Result<(raft::Ports, Arc<Storage>, Guid, bool), Error> {
     let stores = held.folder.open_stores().await?;
     let cluster_id = held.folder.check_members(config, &stores).await?;
     let waits = held.folder.waits_to_be_added(&stores).await?;
     let fencer = fencer(config, held, cluster_id, clock, fencings);
+    let storage = Arc::new(Storage::new(config, cluster_id));
     let ports = raft::Ports {
         disk: stores.disk,
         kv: stores.kv,
         clock: Arc::clone(clock),
         random: Arc::clone(random),
         fencer,
+        storage: storage.clone(),
         peer_handler: peers.clone(),
     };
-    Ok((ports, cluster_id, waits))
+    Ok((ports, storage, cluster_id, waits))
 }
 
 fn fencer(

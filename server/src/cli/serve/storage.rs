@@ -1,7 +1,8 @@
 //! The volumes of this node: found before it joins, marked for the cluster, and watched.
 //!
 //! A node joins with all of its volumes or not at all. Work that other nodes have left undone on a
-//! volume passes to any live node. There it must not wait for storage that is not mounted.
+//! volume passes to any live node. There it must not wait for storage that is not mounted. Until
+//! then the node only votes. A life keeps the mounts with which it began: a new mount needs a new life.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use holdfast_cluster::command::Command;
+use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_cluster::ports::Random;
+use holdfast_cluster::ports::{Random, StorageCheck};
 use holdfast_cluster::signal::Signal;
-use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_proto::types::{Guid, Incarnation, VolumeId};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use tokio::time::{sleep, timeout};
@@ -25,8 +26,8 @@ use crate::admin::VolumesView;
 use crate::config::NodeConfig;
 use crate::host::folder::{Recognised, VolumeNotes};
 use crate::host::random::HostRandom;
-use crate::vfs::Vfs;
 use crate::vfs::local::{LocalVolume, VolumeMark};
+use crate::vfs::{Issuer, ProbeDepth, Vfs, VfsError};
 
 /// How often missing storage is looked for, and marks are compared with those of the cluster.
 const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -89,28 +90,22 @@ impl Storage {
 
     /// Waits until every volume was found, as far as this node can tell by itself. Opens the
     /// volumes that it knows.
-    pub async fn wait(self: &Arc<Self>) -> Result<(), Error> {
-        loop {
-            let storage = Arc::clone(self);
-            let known = blocking(move || Ok(storage.look())).await?;
-            if let Some(known) = known {
-                for id in known {
-                    self.open(id).await?;
-                }
-                self.found.raise();
-                return Ok(());
-            }
+    pub async fn wait(&self) {
+        while !self.look().await {
             sleep(MARK_CHECK_INTERVAL).await;
         }
+        self.found.raise();
     }
 
-    /// Checks every volume. Returns those that this node knows, or none if a volume is missing.
-    fn look(&self) -> Option<Vec<VolumeId>> {
-        let mut known = Vec::new();
+    /// Checks every volume that is not open yet. False if one is missing.
+    async fn look(&self) -> bool {
         for (id, path) in &self.config.volumes {
-            match self.notes(*id, path).recognise() {
-                Ok(how) => {
-                    known.extend((how == Recognised::Known).then_some(*id));
+            if self.opened.lock().contains_key(id) {
+                continue;
+            }
+            match self.open_if_known(*id).await {
+                Ok(volume) => {
+                    self.opened.lock().extend(volume.map(|volume| (*id, volume)));
                     if self.troubles.lock().remove(id).is_some() {
                         info!(volume = id.0, path = %path.display(), "the volume is there");
                     }
@@ -124,7 +119,33 @@ impl Storage {
                 }
             }
         }
-        self.troubles.lock().is_empty().then_some(known)
+        self.troubles.lock().is_empty()
+    }
+
+    /// Opens a volume that this node has served before, and tests its mount. None if only the cluster can tell whether it
+    /// is the right one.
+    async fn open_if_known(&self, id: VolumeId) -> Result<Option<LocalVolume>, String> {
+        let Some(path) = self.config.volumes.get(&id) else { return Ok(None) };
+        let notes = self.notes(id, path);
+        if blocking(move || notes.recognise()).await? == Recognised::New {
+            return Ok(None);
+        }
+        let volume =
+            self.open_at(id, path).await.map_err(|why| format!("cannot be opened: {why}"))?;
+        let probed = volume.probe(self.issuer(), ProbeDepth::Write).await;
+        probed.map_err(|error| format!("cannot be written: {error}"))?;
+        Ok(Some(volume))
+    }
+
+    /// True if the volume is open, and its mount is dead.
+    async fn is_dead(&self, id: VolumeId, depth: ProbeDepth) -> bool {
+        let Some(volume) = self.opened.lock().get(&id).cloned() else { return false };
+        let probed = volume.probe(self.issuer(), depth).await;
+        probed.is_err_and(|error| error != VfsError::Unavailable)
+    }
+
+    fn issuer(&self) -> Issuer {
+        Issuer::node(self.config.id, Incarnation(0))
     }
 
     /// Compares the volumes with the cluster's marks, once this node has joined, and opens the new
@@ -159,7 +180,8 @@ impl Storage {
             .collect())
     }
 
-    /// Returns once a volume that is served is not the cluster's any more.
+    /// Returns once a volume that is served is not the cluster's any more, or has a new mount in
+    /// place of a dead one.
     pub async fn watch(self: &Arc<Self>, cluster: &dyn Cluster) -> Unserved {
         let mut settled = BTreeMap::new();
         let mut look = 0_u32;
@@ -170,9 +192,16 @@ impl Storage {
             let all = settled.len() == self.config.volumes.len();
             sleep(if all { MARK_CHECK_INTERVAL } else { STATE_LOOK }).await;
             for id in self.config.volumes.keys() {
+                let is_due = look.is_multiple_of(LOOKS_PER_READ);
+                if is_due && self.is_dead(*id, ProbeDepth::Read).await {
+                    if self.open_if_known(*id).await.is_ok_and(|volume| volume.is_some()) {
+                        return Unserved::Other(*id, "is mounted again");
+                    }
+                    continue;
+                }
                 let mark = cluster.state().volume_mark(*id);
                 let is_settled = mark.is_some() && settled.get(id).copied() == mark;
-                if is_settled && !look.is_multiple_of(LOOKS_PER_READ) {
+                if is_settled && !is_due {
                     continue;
                 }
                 match self.settle_one(cluster, *id).await {
@@ -181,7 +210,10 @@ impl Storage {
                     }
                     Err(Unserved::Failed(error)) => {
                         warn!(volume = id.0, %error, "the mark of the volume cannot be checked");
-                        sleep(MARK_CHECK_INTERVAL * LOOKS_PER_READ).await;
+                        // An idle node may notice in no other way that the storage has evicted it.
+                        if !self.is_dead(*id, ProbeDepth::Write).await {
+                            sleep(MARK_CHECK_INTERVAL * LOOKS_PER_READ).await;
+                        }
                     }
                     Err(other) => return other,
                 }
@@ -281,7 +313,7 @@ impl Storage {
     async fn let_others_mark(&self, cluster: &dyn Cluster, id: VolumeId, path: &Path) {
         let is_alone = cluster.members().iter().filter(|member| !member.arbiter).count() == 1;
         let is_served = self.opened.lock().contains_key(&id);
-        if is_alone || is_served && !self.may_be_unmounted(path) {
+        if is_alone || is_served && !self.may_be_unmounted(path).await {
             return;
         }
         let marked = async {
@@ -323,12 +355,18 @@ impl Storage {
 
     /// True if the path is on the disk where an unmounted volume would be, and other hosts may have
     /// the storage.
-    fn may_be_unmounted(&self, path: &Path) -> bool {
+    async fn may_be_unmounted(&self, path: &Path) -> bool {
         let is_elsewhere = |at: &std::net::SocketAddr| !at.ip().is_loopback();
-        let own = mount_id(path);
-        self.config.peers.values().any(is_elsewhere)
-            && own.is_some()
-            && [Path::new("/"), &self.config.folder].into_iter().any(|at| mount_id(at) == own)
+        if !self.config.peers.values().any(is_elsewhere) {
+            return false;
+        }
+        let path = path.to_owned();
+        let folder = self.config.folder.clone();
+        let is_on_system_disk = move || {
+            let own = mount_id(&path);
+            Ok(own.is_some() && [Path::new("/"), &folder].into_iter().any(|at| mount_id(at) == own))
+        };
+        blocking(is_on_system_disk).await != Ok(false)
     }
 
     async fn open(self: &Arc<Self>, id: VolumeId) -> Result<(), Error> {
@@ -336,20 +374,45 @@ impl Storage {
         if self.opened.lock().contains_key(&id) {
             return Ok(());
         }
-        let (notes, snapshots) = (self.notes(id, &path), self.config.snapshots.get(&id).cloned());
-        let open = move || {
-            let volume = LocalVolume::with_snapshots(&path, id, snapshots)
-                .map_err(|error| error.to_string())
-                .and_then(|volume| notes.note_root().map(|()| volume));
-            volume.map_err(|why| format!("volume {} at {}: {why}", id.0, path.display()))
-        };
-        let volume = blocking(open).await?;
+        let opened = self.open_at(id, &path).await;
+        let volume =
+            opened.map_err(|why| format!("volume {} at {}: {why}", id.0, path.display()))?;
         self.opened.lock().insert(id, volume);
         Ok(())
     }
 
+    async fn open_at(&self, id: VolumeId, path: &Path) -> Result<LocalVolume, String> {
+        let notes = self.notes(id, path);
+        let snapshots = self.config.snapshots.get(&id).cloned();
+        let path = path.to_owned();
+        blocking(move || {
+            let volume = LocalVolume::with_snapshots(&path, id, snapshots);
+            let volume = volume.map_err(|error| error.to_string())?;
+            notes.note_root().map(|()| volume)
+        })
+        .await
+    }
+
     fn notes(&self, id: VolumeId, path: &Path) -> VolumeNotes {
         VolumeNotes::of(&self.config.folder, self.cluster_id, id, path)
+    }
+}
+
+impl StorageCheck for Storage {
+    fn troubles(&self) -> Vec<VolumeTrouble> {
+        if self.found.is_raised() {
+            return Vec::new();
+        }
+        let troubles = self.troubles.lock();
+        let opened = self.opened.lock();
+        let trouble_of = |volume: &VolumeId| {
+            let (kind, why) = match troubles.get(volume) {
+                Some(why) => (VolumeTroubleKind::Missing, why.clone()),
+                None => (VolumeTroubleKind::Stalled, "the storage has not answered yet".to_owned()),
+            };
+            VolumeTrouble { volume: *volume, kind, why }
+        };
+        self.config.volumes.keys().filter(|id| !opened.contains_key(id)).map(trouble_of).collect()
     }
 }
 
@@ -452,11 +515,8 @@ mod tests {
     /// Why a node cannot join; empty if it can.
     async fn trouble(storage: &Arc<Storage>) -> String {
         match timeout(AT_ONCE, storage.wait()).await {
-            Ok(found) => {
-                found.unwrap();
-                String::new()
-            }
-            Err(_) => storage.troubles().remove(0).1,
+            Ok(()) => String::new(),
+            Err(_) => VolumesView::troubles(&**storage).remove(0).1,
         }
     }
 
@@ -483,8 +543,22 @@ mod tests {
         assert!(trouble(&other).await.contains("is not there"));
         symlink(&real, &mount).unwrap();
         let waited = timeout(MARK_CHECK_INTERVAL * 5, other.wait()).await;
-        assert!(matches!(waited, Ok(Ok(()))), "it goes on by itself");
+        assert!(waited.is_ok(), "it goes on by itself");
         assert_eq!(other.settle(&cluster).await.unwrap().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn the_join_waits_until_the_storage_is_there() {
+        let scratch = TempDir::new().unwrap();
+        let path = scratch.path().join("volume");
+        let storage = node(&scratch, "one", &path, OWN);
+        let kinds = || Vec::from_iter(StorageCheck::troubles(&*storage).iter().map(|it| it.kind));
+        assert_eq!(kinds(), [VolumeTroubleKind::Stalled]);
+        assert!(!storage.look().await);
+        assert_eq!(kinds(), [VolumeTroubleKind::Missing]);
+        fs::create_dir(&path).unwrap();
+        storage.wait().await;
+        assert_eq!(kinds(), []);
     }
 
     #[tokio::test]

@@ -1,4 +1,7 @@
-//! Ends the process when it has lost the right to use the storage and may still be using it.
+//! Ends the process when it was fenced, or may still be using storage that other nodes take over by time alone.
+//!
+//! Where a takeover needs a proof, operations may outlast the lease: an outage of the network stops renewals and storage
+//! alike, and must not end every node.
 //!
 //! The watchdog is a thread outside the async runtime, because it must also work when the runtime
 //! hangs. A process that is frozen as a whole cannot end itself: other nodes have to fence it.
@@ -29,7 +32,7 @@ pub enum Doom {
     /// The cluster has a proof that this incarnation ended, or will have one soon.
     #[error("this incarnation was fenced")]
     Fenced,
-    /// Storage operations are still in flight 1 s after the lease ended.
+    /// Storage operations are still in flight 1 s after the lease ended, in a cluster with timed volumes.
     #[error("storage operations have not drained since the node lease ended")]
     NotDrained,
 }
@@ -42,7 +45,7 @@ pub fn look(lease: &NodeLease, in_flight: usize, now: Duration) -> Option<Doom> 
     let deadline = lease.deadline();
     // Before the first lease, no operation can be in flight.
     let over = !deadline.is_zero() && now >= deadline + DRAIN_WAIT;
-    (over && in_flight > 0).then_some(Doom::NotDrained)
+    (over && in_flight > 0 && !lease.takeover_needs_proof()).then_some(Doom::NotDrained)
 }
 
 /// The thread of a real process. Simulated machines call [`look`] themselves.
@@ -117,5 +120,15 @@ mod tests {
         assert_eq!(look(&lease, 1, SECOND * 102), None, "renewed");
         lease.set_fenced();
         assert_eq!(look(&lease, 0, SECOND * 102), Some(Doom::Fenced));
+    }
+
+    #[test]
+    fn operations_may_outlast_the_lease_where_a_takeover_needs_a_proof() {
+        let lease = NodeLease::default();
+        lease.set_takeover_needs_proof(true);
+        lease.extend_to(SECOND * 100);
+        assert_eq!(look(&lease, 1, SECOND * 220), None);
+        lease.set_fenced();
+        assert_eq!(look(&lease, 1, SECOND * 220), Some(Doom::Fenced));
     }
 }

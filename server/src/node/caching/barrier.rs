@@ -8,7 +8,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_cluster::command::NodeLife;
 use holdfast_cluster::gap::{self, Gap};
@@ -16,14 +16,15 @@ use holdfast_cluster::outcome::Barrier;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::NodeStatus;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::node::Node;
 use crate::node::peers::peer_silence::PeerSilence;
 use crate::node::request::RequestContext;
+use crate::node::{Node, storage_health};
 use crate::ports::{PeerReply, PeerRequest};
 
-/// A grant is withdrawn if a node has neither passed its barrier nor been fenced after this time.
+/// A grant is withdrawn if a node has neither answered nor been fenced for this long. A node that waits for its
+/// storage answers "not now", and is waited for without a limit.
 pub const WITHDRAW_AFTER: Duration = Duration::from_secs(15);
 /// Timeout of one request to a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,8 +43,8 @@ pub enum Unpassed {
     Cancelled,
 }
 
-/// Waits until every node of a grant's barrier has passed it. Fails after [`WITHDRAW_AFTER`], or if
-/// the client cancels the request.
+/// Waits until every node of a grant's barrier has passed it. Fails if one is silent for
+/// [`WITHDRAW_AFTER`], or if the client cancels the request.
 pub async fn pass(ctx: &RequestContext, barrier: &Barrier) -> Result<(), Unpassed> {
     gap::pass(Gap::GrantToBarrier).await;
     if planted::is(PlantedBug::NoGrantBarrier) {
@@ -53,9 +54,7 @@ pub async fn pass(ctx: &RequestContext, barrier: &Barrier) -> Result<(), Unpasse
         barrier.nodes.iter().map(|life| pass_node(&ctx.node, *life, barrier)).collect();
     tokio::select! {
         biased;
-        passed = timeout(WITHDRAW_AFTER, asked.collect::<Vec<()>>()) => {
-            passed.map(drop).map_err(|_| Unpassed::HeldUp)
-        }
+        passed = asked.try_collect::<Vec<()>>() => passed.map(drop),
         () = cancelled(ctx) => {
             sometimes!("barrier_ends_with_a_cancel");
             Err(Unpassed::Cancelled)
@@ -72,15 +71,21 @@ async fn cancelled(ctx: &RequestContext) {
     }
 }
 
-async fn pass_node(node: &Node, life: NodeLife, barrier: &Barrier) {
-    let mut silence = PeerSilence::new(node, life);
-    if life == node.cluster.life() {
-        // The grant comes from this node's own replica, which has therefore applied it.
-        let mut drained = pin!(node.gate.drain_file(barrier.file));
-        while timeout(ASK_TIMEOUT, &mut drained).await.is_err() {
-            silence.record_timeout(node, WHAT);
+/// Waits for this node's own operations. The grant comes from its own replica, which has therefore applied it.
+async fn pass_own_node(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
+    while timeout(ASK_TIMEOUT, &mut drained).await.is_err() {
+        // A stall ends by itself, or with the client's connection. Only a hung call is a reason to refuse.
+        if !storage_health::is_worth_waiting_for(node) && !node.storage.is_slow(node.clock.boot()) {
+            return Err(Unpassed::HeldUp);
         }
-        return;
+    }
+    Ok(())
+}
+
+async fn pass_node(node: &Node, life: NodeLife, barrier: &Barrier) -> Result<(), Unpassed> {
+    if life == node.cluster.life() {
+        return pass_own_node(node, barrier).await;
     }
     let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
     let is_gone = || {
@@ -91,12 +96,17 @@ async fn pass_node(node: &Node, life: NodeLife, barrier: &Barrier) {
                     .node(life.node)
                     .is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
     };
+    let mut silence = PeerSilence::new(node, life);
+    let mut last_answer = Instant::now();
     while !is_gone() {
-        if node.cluster.ask(life.node, request.clone(), ASK_TIMEOUT).await == Ok(PeerReply::Done) {
-            return;
+        match silence.ask(node, request.clone(), ASK_TIMEOUT, WHAT).await {
+            Some(PeerReply::Done) => return Ok(()),
+            Some(_) => last_answer = Instant::now(),
+            None if last_answer.elapsed() >= WITHDRAW_AFTER => return Err(Unpassed::HeldUp),
+            None => {}
         }
-        silence.record_timeout(node, WHAT);
         tokio::time::sleep(ASK_AGAIN).await;
     }
     sometimes!("barrier_ends_with_a_fence");
+    Ok(())
 }

@@ -90,10 +90,16 @@ async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
         drop(permit);
         match synced {
             Ok(()) => return true,
+            // Every write that was acknowledged is stable. The sync was for one that failed, which the client repeats.
+            Err(_) if open.stable_writes && node.storage.is_lost(open.file.volume) => {
+                sometimes!("open_outlives_its_mount");
+                return true;
+            }
             Err(VfsError::Unavailable)
-                if node.clock.boot().saturating_sub(begun) < UNREACHABLE_MAX =>
+                if !node.storage.is_lost(open.file.volume) && may_recover(node, begun) =>
             {
                 sometimes!("sync_at_the_end_is_repeated");
+                node.storage.request_probe();
                 tokio::time::sleep(SYNC_RETRY_INTERVAL).await;
             }
             Err(error) => {
@@ -105,4 +111,10 @@ async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
             }
         }
     }
+}
+
+/// True if a sync that has had no answer since `begun` is tried again. There is no limit while the whole volume is stalled.
+fn may_recover(node: &Node, begun: Duration) -> bool {
+    let now = node.clock.boot();
+    now.saturating_sub(begun) < UNREACHABLE_MAX || node.storage.is_slow(now)
 }

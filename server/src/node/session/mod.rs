@@ -24,7 +24,7 @@ use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::State;
-use holdfast_proto::types::{ClientGuid, SessionId, Sid};
+use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
 use parking_lot::Mutex;
 
 pub use channel_sequence::{ChannelGauges, Counted};
@@ -312,6 +312,12 @@ impl Session {
     /// Removes a tree connect and returns it.
     pub fn remove_tree(&self, id: u32) -> Option<TreeConnect> {
         self.tables.lock().trees.remove(&id)
+    }
+
+    /// True if a tree connect leads to a share on the volume.
+    pub fn uses_volume(&self, volume: VolumeId) -> bool {
+        let is_on_it = |tree: &TreeConnect| matches!(tree, TreeConnect::Disk(tree) if tree.settings.volume == volume);
+        self.tables.lock().trees.values().any(is_on_it)
     }
 
     /// Number of tree connects.

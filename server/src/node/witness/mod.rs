@@ -63,9 +63,9 @@ impl Witness {
         self.leaving.store(true, Ordering::Release);
     }
 
-    /// True if this node is drained, or about to end.
+    /// True if this node is drained, lacks its storage, or is about to end.
     pub fn leaves(&self, node: &Node) -> bool {
-        node.service.is_withdrawn() || self.leaving.load(Ordering::Acquire)
+        node.turns_clients_away() || self.leaving.load(Ordering::Acquire)
     }
 
     /// What this node reports about itself.

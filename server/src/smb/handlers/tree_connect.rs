@@ -137,7 +137,9 @@ async fn open_root(
     node: &Node,
     settings: &ShareSettings,
 ) -> Result<(Arc<dyn Vfs>, DirRef), Failure> {
-    let Some(volume) = node.volume(settings.volume) else {
+    let Some(volume) =
+        node.volume(settings.volume).filter(|_| node.storage.serves(settings.volume))
+    else {
         error!(
             share = %settings.name, volume = %settings.volume,
             "this node does not serve the share's volume: see «holdfast status»"

@@ -135,7 +135,7 @@ async fn a_long_sync_holds_up_no_lock() {
 }
 
 #[tokio::test]
-async fn a_node_whose_storage_delays_a_barrier_is_reported() {
+async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
     let (node, cluster) = node();
     let (_other, permit) = busy(&node).await;
     let mut client = WireClient::on_share(&node, "data").await;
@@ -144,13 +144,22 @@ async fn a_node_whose_storage_delays_a_barrier_is_reported() {
         tokio::spawn(
             async move { client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await.0.status },
         );
-    for (seconds, reported) in [(4, vec![]), (3, vec![cluster.life()])] {
-        for _ in 0..seconds {
-            testing::move_clocks(Duration::from_secs(1));
-            sleep(Duration::from_millis(1_050)).await;
-        }
-        assert_eq!(cluster.reported(), reported);
+    for _ in 0..4 {
+        testing::move_clocks(Duration::from_secs(30));
+        sleep(Duration::from_millis(1_050)).await;
     }
+    assert_eq!(cluster.reported(), []);
     drop(permit);
     assert_eq!(locking.await.expect("no panic"), NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
+    let (node, _) = node();
+    let (_other, _permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    testing::move_clocks(node.storage.timers().call);
+    let (header, _) = client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
 }

@@ -1,5 +1,5 @@
-//! A storage call that never returns. Clients that need an answer of the node have it fenced. Work
-//! that is requested repeatedly is done once.
+//! A storage call that does not return. Clients that need its open wait, and no node reports
+//! itself. Work that is requested repeatedly is done once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ fn open(create_disposition: CreateDisposition) -> CreateRequest {
     }
 }
 
-fn persistent() -> CreateRequest {
+pub(super) fn persistent() -> CreateRequest {
     let durable = DurableHandleRequestV2 {
         timeout: 0,
         flags: DurableHandleFlags::PERSISTENT,
@@ -46,7 +46,7 @@ fn persistent() -> CreateRequest {
     CreateRequest { contexts, ..open(CreateDisposition::OPEN_IF) }
 }
 
-fn again(file_id: FileId) -> CreateRequest {
+pub(super) fn again(file_id: FileId) -> CreateRequest {
     let reconnect = DurableHandleReconnectV2 {
         file_id,
         create_guid: Guid([9; 16]),
@@ -86,7 +86,7 @@ async fn pass(steps: u32, of: Duration, question: Duration) -> usize {
 }
 
 #[tokio::test]
-async fn a_logon_that_replaces_a_session_with_hung_storage_reports_its_node() {
+async fn a_logon_that_replaces_a_session_with_hung_storage_waits_for_it() {
     let (node, cluster) = node();
     let (previous, _, permit) = hung(&node).await;
     let mut second = WireClient::connect(&node);
@@ -94,10 +94,8 @@ async fn a_logon_that_replaces_a_session_with_hung_storage_reports_its_node() {
     let logon = tokio::spawn(async move { second.log_on(USER, PASSWORD, previous).await });
     let question = Duration::from_millis(1_100);
     let before = pass(2, Duration::from_secs(2), question).await;
-    assert_eq!(cluster.reported(), [], "it may only be slow");
     let after = pass(3, Duration::from_secs(2), question).await;
-    let life = cluster.life();
-    assert!(cluster.reported().contains(&life), "{:?}", cluster.reported());
+    assert_eq!(cluster.reported(), []);
     assert!(after <= before, "each question left a task: {before}, then {after}");
     assert!(!logon.is_finished());
     drop(permit);
@@ -106,16 +104,15 @@ async fn a_logon_that_replaces_a_session_with_hung_storage_reports_its_node() {
 }
 
 #[tokio::test]
-async fn a_reconnect_to_an_open_with_hung_storage_reports_its_node() {
+async fn a_reconnect_to_an_open_with_hung_storage_waits_for_it() {
     let (node, cluster) = node();
     let (_, file_id, permit) = hung(&node).await;
     let mut second = WireClient::on_share(&node, "data").await;
     let reclaim = tokio::spawn(async move { second.call(again(file_id)).await.0.status });
     let question = Duration::from_millis(400);
-    pass(4, Duration::from_secs(1), question).await;
-    assert_eq!(cluster.reported(), [], "it may only be slow");
-    pass(3, Duration::from_secs(1), question).await;
-    assert!(cluster.reported().contains(&cluster.life()), "{:?}", cluster.reported());
+    pass(7, Duration::from_secs(2), question).await;
+    assert_eq!(cluster.reported(), []);
+    assert!(!reclaim.is_finished(), "the call may still write");
     drop(permit);
     assert_eq!(reclaim.await.expect("no panic"), NtStatus::SUCCESS);
 }

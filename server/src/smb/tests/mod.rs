@@ -82,6 +82,8 @@ pub mod stable;
 #[cfg(test)]
 pub mod status;
 #[cfg(test)]
+pub mod storage_outage;
+#[cfg(test)]
 pub mod stream;
 #[cfg(test)]
 pub mod time;

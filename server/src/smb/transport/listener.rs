@@ -45,6 +45,8 @@ enum Closed {
     NoQuorum,
     /// An administrator has withdrawn the node from service for now.
     Withdrawn,
+    /// The node cannot serve its volumes, or another one can do it better.
+    NoStorage,
     /// The incarnation is fenced, or the node stops.
     ForGood,
 }
@@ -96,7 +98,7 @@ impl Listener {
             };
             for connection in connections {
                 connection
-                    .close("the node stops serving: no quorum, fenced, drained, or shutting down");
+                    .close("the node stops serving: no quorum, no storage, fenced, drained, or shutting down");
             }
             // Done last: until the connections were closed, they could still begin something.
             drop(listening);
@@ -109,7 +111,7 @@ impl Listener {
         loop {
             let lease = self.node.cluster.node_lease();
             let over = lease.is_fenced() || self.stop.is_raised();
-            if !over && lease.is_connected() && !self.node.service.is_withdrawn() {
+            if !over && lease.is_connected() && !self.node.turns_clients_away() {
                 return true;
             }
             self.node.service.need_not_listen(self.address);
@@ -139,6 +141,9 @@ impl Listener {
             }
             if self.node.service.is_withdrawn() {
                 return Closed::Withdrawn;
+            }
+            if self.node.storage.turns_clients_away() {
+                return Closed::NoStorage;
             }
             tokio::select! {
                 biased;

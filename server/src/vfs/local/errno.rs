@@ -2,10 +2,12 @@
 
 use rustix::io::Errno;
 
+use super::mount;
 use crate::vfs::{NameRefusal, VfsError};
 
 /// Converts an error by its general meaning. Callers that know a more specific one handle it before.
 pub(super) fn refusal(operation: &'static str, errno: Errno) -> VfsError {
+    mount::note_error(errno);
     match errno {
         // NFS: another host has removed the file.
         Errno::NOENT | Errno::STALE => VfsError::NotFound,

@@ -25,6 +25,7 @@ mod inherited;
 mod journal;
 mod listing;
 mod metadata;
+mod mount;
 mod name_cache;
 mod names;
 mod node_staging;
@@ -104,6 +105,10 @@ impl LocalVolume {
         let hidden = pattern.as_ref().map(|pattern| pattern.own_folder().to_owned());
         let volume = Volume::open(root, id, View::Now { snapshots: hidden })?;
         volume.remove_leftovers();
+        let mount = mount::Mount::new(volume.root(), volume.stats_at_once).map_err(|error| {
+            VolumeRefusal::Root { path: root.to_owned(), reason: error.to_string() }
+        })?;
+        volume.pool.mount.get_or_init(|| Arc::new(mount));
         let snapshots = match pattern {
             Some(pattern) => Some(Arc::new(Snapshots::open(root, id, pattern)?)),
             None => None,
@@ -468,6 +473,13 @@ impl Vfs for LocalVolume {
 
     fn shares_blocks(&self) -> bool {
         self.0.shares_blocks
+    }
+
+    async fn probe(&self, by: Issuer, depth: super::ProbeDepth) -> VfsResult<()> {
+        let Some(mount) = self.0.pool.mount.get() else { return Ok(()) };
+        let probed = Arc::clone(mount);
+        let result = self.0.pool.run(move || probed.probe(by.node, depth)).await;
+        mount.must_be_alive().and(result)
     }
 
     async fn statistics(&self, by: Issuer) -> VfsResult<VolumeStatistics> {

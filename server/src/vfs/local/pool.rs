@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
+use super::mount::Mount;
 use super::thread_role;
 use crate::vfs::{LockHolder, LockHolders, VfsError, VfsResult};
 
@@ -39,12 +40,20 @@ pub(super) struct Pool {
     syncs: Arc<Semaphore>,
     pub(super) patience: Duration,
     lock_holders: OnceLock<Arc<dyn LockHolders>>,
+    /// Guards every job, once the volume is open.
+    pub(super) mount: OnceLock<Arc<Mount>>,
 }
 
 impl Default for Pool {
     fn default() -> Pool {
         let [calls, syncs] = [CALLS_MAX, SYNCS_MAX].map(|most| Arc::new(Semaphore::new(most)));
-        Pool { calls, syncs, patience: FILE_LOCK_TIMEOUT, lock_holders: OnceLock::new() }
+        Pool {
+            calls,
+            syncs,
+            patience: FILE_LOCK_TIMEOUT,
+            lock_holders: OnceLock::new(),
+            mount: OnceLock::new(),
+        }
     }
 }
 
@@ -58,7 +67,10 @@ impl Pool {
     {
         // The semaphore is never closed.
         let place = Arc::clone(&self.calls).acquire_owned().await.ok();
-        run_at(place, work).await
+        match self.mount.get().cloned() {
+            Some(mount) => run_at(place, move || mount.guard(work)).await,
+            None => run_at(place, work).await,
+        }
     }
 
     /// Sets where operations ask for the holder of a file's lock. Only the first call has an effect.

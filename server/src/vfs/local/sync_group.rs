@@ -58,6 +58,7 @@ impl SyncGroup {
 
 /// Converts an error of a sync.
 pub(super) fn sync_failed(errno: rustix::io::Errno) -> VfsError {
+    super::mount::note_error(errno);
     VfsError::SyncFailed(errno.to_string())
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::command::OpenRef;
 use holdfast_proto::types::{FileKey, OpenId};
@@ -17,10 +18,21 @@ struct Tables {
     /// Tickets in flight for each file, oldest first.
     files: BTreeMap<FileKey, BTreeSet<u64>>,
     opens: BTreeMap<OpenId, usize>,
+    /// When each ticket in flight began, on the boot clock.
+    started: BTreeMap<u64, Duration>,
+    /// For each barrier that waits, by file and log index: the last ticket before it.
+    barriers: BTreeMap<(FileKey, u64), u64>,
     sealed: BTreeSet<OpenRef>,
     /// Number of tasks that wait for a drain. If there are none, the end of an operation wakes
     /// nothing.
     waiters: usize,
+}
+
+impl Tables {
+    /// True if no operation on the file is in flight whose ticket is `last` or older.
+    fn is_drained(&self, file: FileKey, last: u64) -> bool {
+        self.files.get(&file).and_then(|set| set.first()).is_none_or(|first| *first > last)
+    }
 }
 
 /// Operations in flight on one node.
@@ -33,22 +45,30 @@ pub(super) struct Inflight {
 /// One operation in flight.
 pub(super) struct Ticket {
     inflight: Arc<Inflight>,
-    open: OpenId,
+    open: Option<OpenId>,
     file: Option<FileKey>,
     number: u64,
 }
 
 impl Inflight {
     /// Counts an operation in flight. `file` is given if reads and writes of the file by others
-    /// matter to the operation.
-    pub(super) fn begin(self: &Arc<Self>, open: OpenId, file: Option<FileKey>) -> Ticket {
+    /// matter to the operation. A step of the node itself has no open.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        open: Option<OpenId>,
+        file: Option<FileKey>,
+        now: Duration,
+    ) -> Ticket {
         let mut tables = self.tables.lock();
         tables.next += 1;
         let number = tables.next;
         if let Some(file) = file {
             tables.files.entry(file).or_default().insert(number);
         }
-        *tables.opens.entry(open).or_default() += 1;
+        if let Some(open) = open {
+            *tables.opens.entry(open).or_default() += 1;
+        }
+        tables.started.insert(number, now);
         Ticket { inflight: Arc::clone(self), open, file, number }
     }
 
@@ -68,12 +88,23 @@ impl Inflight {
         self.wait_until(|tables| !tables.opens.contains_key(&open)).await;
     }
 
-    pub(super) async fn drain_file(&self, file: FileKey) {
-        let begun = self.tables.lock().next;
-        self.wait_until(|tables| {
-            tables.files.get(&file).and_then(|set| set.first()).is_none_or(|first| *first > begun)
-        })
-        .await;
+    /// Waits for the operations on the file that began before the first call for the grant at `index`. On slow storage a
+    /// busy file always has newer ones.
+    pub(super) async fn drain_file(&self, file: FileKey, index: u64) {
+        let last = {
+            let mut tables = self.tables.lock();
+            let mut barriers = std::mem::take(&mut tables.barriers);
+            let last = *barriers.entry((file, index)).or_insert(tables.next);
+            barriers.retain(|(file, _), last| !tables.is_drained(*file, *last));
+            tables.barriers = barriers;
+            last
+        };
+        self.wait_until(|tables| tables.is_drained(file, last)).await;
+    }
+
+    /// When the oldest operation in flight began.
+    pub(super) fn oldest_start(&self) -> Option<Duration> {
+        self.tables.lock().started.first_key_value().map(|(_, started)| *started)
     }
 
     async fn wait_until(&self, done: impl Fn(&Tables) -> bool) {
@@ -94,7 +125,7 @@ impl Inflight {
         }
     }
 
-    fn end(&self, open: OpenId, file: Option<FileKey>, number: u64) {
+    fn end(&self, open: Option<OpenId>, file: Option<FileKey>, number: u64) {
         let wake = {
             let mut tables = self.tables.lock();
             if let Some(file) = file
@@ -105,7 +136,10 @@ impl Inflight {
                     tables.files.remove(&file);
                 }
             }
-            if let Some(count) = tables.opens.get_mut(&open) {
+            tables.started.remove(&number);
+            if let Some(open) = open
+                && let Some(count) = tables.opens.get_mut(&open)
+            {
                 *count -= 1;
                 if *count == 0 {
                     tables.opens.remove(&open);
@@ -138,8 +172,13 @@ impl Drop for Waiting<'_> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
-    use std::time::Duration;
+
+    fn begin(inflight: &Arc<Inflight>, open: u64, of_file: u128) -> Ticket {
+        inflight.begin(Some(OpenId(open)), Some(file(of_file)), Duration::ZERO)
+    }
 
     fn file(n: u128) -> FileKey {
         FileKey { file: n, ..FileKey::default() }
@@ -148,23 +187,34 @@ mod tests {
     #[tokio::test]
     async fn a_file_drain_waits_for_older_operations_only() {
         let inflight = Arc::<Inflight>::default();
-        let older = inflight.begin(OpenId(1), Some(file(1)));
+        let older = begin(&inflight, 1, 1);
         let drain = tokio::spawn({
             let inflight = Arc::clone(&inflight);
-            async move { inflight.drain_file(file(1)).await }
+            async move { inflight.drain_file(file(1), 7).await }
         });
         tokio::time::sleep(Duration::from_millis(20)).await;
-        let _newer = inflight.begin(OpenId(2), Some(file(1)));
+        let _newer = begin(&inflight, 2, 1);
         assert!(!drain.is_finished());
         drop(older);
         tokio::time::timeout(Duration::from_secs(5), drain).await.unwrap().unwrap();
     }
 
+    #[test]
+    fn a_repeated_barrier_does_not_wait_for_operations_that_began_since() {
+        let inflight = Arc::<Inflight>::default();
+        let older = begin(&inflight, 1, 1);
+        assert_eq!(inflight.drain_file(file(1), 7).now_or_never(), None);
+        let _newer = begin(&inflight, 2, 1);
+        drop(older);
+        assert_eq!(inflight.drain_file(file(1), 7).now_or_never(), Some(()));
+        assert_eq!(inflight.drain_file(file(1), 8).now_or_never(), None);
+    }
+
     #[tokio::test]
     async fn an_open_drains_when_its_last_operation_ends() {
         let inflight = Arc::<Inflight>::default();
-        let first = inflight.begin(OpenId(1), Some(file(1)));
-        let second = inflight.begin(OpenId(1), Some(file(2)));
+        let first = begin(&inflight, 1, 1);
+        let second = begin(&inflight, 1, 2);
         let drain = tokio::spawn({
             let inflight = Arc::clone(&inflight);
             async move { inflight.drain_open(OpenId(1)).await }

@@ -102,6 +102,7 @@ impl Drop for Permit {
 /// dropped.
 #[must_use]
 pub struct NodePermit {
+    _ticket: Ticket,
     operations: Arc<AtomicUsize>,
 }
 
@@ -181,7 +182,11 @@ impl Gate {
         told: bool,
     ) -> Result<Option<Permit>, GateError> {
         // Counted first: a drain that begins after this line waits for the operation.
-        let ticket = self.inflight.begin(open.open, (*io != Io::Other).then_some(file));
+        let ticket = self.inflight.begin(
+            Some(open.open),
+            (*io != Io::Other).then_some(file),
+            self.clock.boot(),
+        );
         self.storage_operations.fetch_add(1, Ordering::AcqRel);
         let permit =
             Permit { open, _ticket: ticket, operations: Arc::clone(&self.storage_operations) };
@@ -208,7 +213,8 @@ impl Gate {
         loop {
             self.wait_for_lease().await?;
             self.storage_operations.fetch_add(1, Ordering::AcqRel);
-            let permit = NodePermit { operations: Arc::clone(&self.storage_operations) };
+            let _ticket = self.inflight.begin(None, None, self.clock.boot());
+            let permit = NodePermit { _ticket, operations: Arc::clone(&self.storage_operations) };
             self.check_open()?;
             if self.lease.holds(self.clock.boot()) {
                 return if is_ours(&self.cluster.state()) {
@@ -317,11 +323,16 @@ impl Gate {
         self.inflight.drain_open(open.open).await;
     }
 
-    /// Waits until all operations have ended that were reading or changing the file when this was
-    /// called. Others are not waited for, because locks and leases do not concern them: a sync can
+    /// Waits until all operations have ended that were reading or changing the file when this was first
+    /// called for the grant at `index`. Others are not waited for, because locks and leases do not concern them: a sync can
     /// take minutes.
-    pub async fn drain_file(&self, file: FileKey) {
-        self.inflight.drain_file(file).await;
+    pub async fn drain_file(&self, file: FileKey, index: u64) {
+        self.inflight.drain_file(file, index).await;
+    }
+
+    /// When the oldest operation in flight began, on the boot clock.
+    pub fn oldest_start(&self) -> Option<Duration> {
+        self.inflight.oldest_start()
     }
 
     /// Number of operations between entering and leaving.
