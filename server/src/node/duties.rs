@@ -61,7 +61,11 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
         drop(permit);
         match result {
             // The duty stays in the log, and passes to another node when this life ends.
-            Err(VfsError::Unavailable) if node.storage.is_lost(volume_of(&duty.kind)) => {
+            Err(VfsError::Unavailable) if node.storage.ends_life() => {
+                // The outcome is unknown, so a request that waits for it must get no response.
+                for connection in node.connections() {
+                    connection.close("a mount of this node is dead");
+                }
                 return result;
             }
             Err(VfsError::Unavailable) if !planted::is(PlantedBug::UnansweredStepFails) => {
@@ -140,11 +144,6 @@ fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
             error,
             VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
         )
-}
-
-fn volume_of(kind: &DutyKind) -> VolumeId {
-    let (DutyKind::Delete { file, .. } | DutyKind::Rename { file, .. }) = kind;
-    file.volume
 }
 
 /// What a step does, and the path that it concerns, for logs.

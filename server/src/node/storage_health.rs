@@ -121,6 +121,11 @@ impl StorageHealth {
         self.tables.lock().volumes.get(&volume).is_some_and(|health| health.lost.is_some())
     }
 
+    /// True once this life has to end because a mount is dead.
+    pub fn ends_life(&self) -> bool {
+        self.lost.is_raised()
+    }
+
     /// Returns when this life has to end because a mount is dead. The next one gets a new mount.
     pub async fn lost(&self) {
         self.lost.wait().await;

@@ -233,8 +233,9 @@ impl LeaderLoop {
         self.grants.decide_requests(|| self.voters(state));
         for (life, standing) in incarnations::all(state) {
             match standing {
-                // This node renews its lease at itself, so only a report that it holds up a barrier counts against it.
-                IncarnationStatus::Live if life.node == self.submitter.node => {
+                // This node renews its lease at itself, so only a report counts against it. An earlier life of this
+                // node is watched like any other.
+                IncarnationStatus::Live if Some(life) == self.submitter.replica.life() => {
                     if self.grants.is_stuck(life) {
                         self.suspect(state, life, now);
                     }
@@ -274,7 +275,7 @@ impl LeaderLoop {
             *at = now;
             *attempts - 1
         };
-        let fencers = fencers(state, life, self.submitter.node);
+        let fencers = fencers(state, life, self.submitter.node, self.submitter.replica.life());
         if fencers.is_empty() {
             return;
         }
@@ -300,7 +301,7 @@ fn pause_before(deadline: LogTime, now: LogTime) -> Duration {
 
 /// The nodes that may bring the proof, best first: those on the same host, then the other live ones. Among equals, this
 /// node is first.
-fn fencers(state: &State, victim: NodeLife, me: NodeId) -> Vec<NodeId> {
+fn fencers(state: &State, victim: NodeLife, me: NodeId, own_life: Option<NodeLife>) -> Vec<NodeId> {
     let host =
         |node: NodeId| incarnations::identity_of_node(state, node).map(|id| id.boot_id.clone());
     let victims_host = host(victim.node);
@@ -310,8 +311,8 @@ fn fencers(state: &State, victim: NodeLife, me: NodeId) -> Vec<NodeId> {
         })
         .map(|(life, _)| life.node)
         .collect();
-    // An arbiter has no life, nor has a node that waits for its storage. They fence no other node.
-    if victim.node != me && state.node(me).is_some_and(|record| !record.has_ended()) {
+    // An arbiter has no life, nor has a node that has not joined yet. They fence no other node.
+    if victim.node != me && own_life.is_some() {
         fencers.insert(0, me);
     }
     // A stable sort: this node stays first among its equals.
