@@ -137,15 +137,20 @@ async fn open_root(
     node: &Node,
     settings: &ShareSettings,
 ) -> Result<(Arc<dyn Vfs>, DirRef), Failure> {
-    let Some(volume) =
-        node.volume(settings.volume).filter(|_| node.storage.serves(settings.volume))
-    else {
+    let Some(volume) = node.volume(settings.volume) else {
         error!(
             share = %settings.name, volume = %settings.volume,
             "this node does not serve the share's volume: see «holdfast status»"
         );
         return Err(NtStatus::BAD_NETWORK_NAME.into());
     };
+    // Clients give their persistent opens up if they are told that the share does not exist.
+    if node.storage.turns_clients_away() {
+        return Err(Failure::NotReady);
+    }
+    if !node.storage.serves(settings.volume) {
+        return Err(NtStatus::SHARE_UNAVAILABLE.into());
+    }
     let path = VolumePath::parse(&settings.path)?;
     let _permit = node.gate.enter_to_look().await?;
     match volume.root(node.issuer(), &path).await {

@@ -10,9 +10,9 @@ use holdfast_cluster::command::{Command, ShareSettings, VolumeTrouble, VolumeTro
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::DurableHandleFlags;
-use holdfast_proto::msg::{CreateRequest, FileId, Response, WriteRequest};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
-use holdfast_proto::types::{FileTime, NodeId, OplockLevel, VolumeId};
+use holdfast_proto::types::{CreateOptions, FileTime, NodeId, OplockLevel, VolumeId};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -212,6 +212,19 @@ async fn a_persistent_open_outlives_the_mount_that_failed_its_write() {
 }
 
 #[tokio::test]
+async fn a_close_whose_deletion_dies_with_the_mount_gets_no_response() {
+    let mut scene = Scene::new(1).await;
+    let create_options = CreateOptions::DELETE_ON_CLOSE;
+    let file_id = scene.open(CreateRequest { create_options, ..persistent() }).await;
+    scene.kill_mount().await;
+    let header = scene.client.header(Opcode::CLOSE);
+    let request = CloseRequest { file_id, ..Default::default() };
+    scene.client.send(vec![(header, request.into())]).await;
+    assert!(scene.client.receive().await.is_none());
+    assert_eq!(scene.cluster.state().duties().count(), 1, "another node deletes the file");
+}
+
+#[tokio::test]
 async fn a_durable_open_ends_with_its_mount_only_if_writes_may_be_lost() {
     for (writes, opens_left) in [(false, 1), (true, 0)] {
         let mut scene = Scene::new(1).await;
@@ -255,7 +268,7 @@ async fn a_withheld_volume_is_served_to_no_client() {
     scene.session_ended().await;
     assert_eq!(scene.logged(), [VolumeTroubleKind::Withheld]);
     let mut client = WireClient::logged_on(&scene.node).await;
-    assert_eq!(client.tree_connect("data").await, NtStatus::BAD_NETWORK_NAME);
+    assert_eq!(client.tree_connect("data").await, NtStatus::SHARE_UNAVAILABLE);
     scene.node.storage.withhold(VOLUME, None);
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
 }
