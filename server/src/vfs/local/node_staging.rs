@@ -6,6 +6,8 @@
 //! Older programs stage in the staging folder itself, and look for a lost node's objects only there. Objects are
 //! therefore searched in both places, and what an older program has overlooked is removed when a volume is opened.
 
+mod journal_flush;
+
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -23,12 +25,14 @@ use super::hidden_folders::give_to_owner;
 use super::inherited::has_chattr_flags;
 use super::metadata::now;
 use super::names::{NoReplace, move_by_links, rename_no_replace};
+use super::profile::Profile;
 use super::sync_group::sync_failed;
 use super::target::Target;
 use super::volume::{DIRECTORY_MODE, Volume, beneath, kind_of, last_write};
 use super::walk::each_name;
 use crate::vfs::byte_names::bytes_of;
 use crate::vfs::{FileKind, VfsError, VfsResult};
+use journal_flush::JournalFlusher;
 
 /// Prefix of a node's directory. The id of the node follows.
 const PREFIX: &str = "staging-";
@@ -47,6 +51,8 @@ pub(super) struct NodeStaging {
     pub(super) has_chattr_flags: bool,
     /// The file system has refused `RENAME_NOREPLACE`, and hard links have worked instead.
     moves_by_links: AtomicBool,
+    /// Only on CephFS.
+    journal_flusher: Option<Arc<JournalFlusher>>,
 }
 
 impl NodeStaging {
@@ -56,6 +62,26 @@ impl NodeStaging {
 
     /// Moves the object `staged` to `name` in `parent`, without replacing another one.
     pub(super) fn move_out(
+        self: &Arc<Self>,
+        staged: &str,
+        kind: FileKind,
+        parent: BorrowedFd<'_>,
+        name: &str,
+    ) -> VfsResult<()> {
+        self.rename_or_link(staged, kind, parent, name)?;
+        if let Some(flusher) = &self.journal_flusher {
+            let staging = Arc::clone(self);
+            flusher.request(move || {
+                // Nothing was promised on account of this sync. Syncs that clients wait for have descriptors of their own.
+                if let Err(errno) = rustix::fs::fsync(staging.fd()) {
+                    tracing::debug!(%errno, "cannot sync the node's staging directory");
+                }
+            });
+        }
+        Ok(())
+    }
+
+    fn rename_or_link(
         &self,
         staged: &str,
         kind: FileKind,
@@ -99,6 +125,8 @@ impl Volume {
             has_chattr_flags: has_chattr_flags(fd.as_fd()),
             fd: self.close_queues.adopt(fd, &statx),
             moves_by_links: AtomicBool::new(false),
+            journal_flusher: matches!(self.profile, Profile::CephKernel | Profile::CephFuse)
+                .then(Arc::default),
         });
         self.node_stagings.lock().insert(node, Arc::clone(&staging));
         Ok(staging)
