@@ -28,11 +28,8 @@ use crate::cli::node_selector::ConfigFile;
 use crate::config::{NodeConfig, WatchdogSettings};
 use crate::host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
 use crate::host::random::HostRandom;
-use crate::vfs::local::CALLS_MAX;
+use crate::vfs::local::BLOCKING_THREADS_MAX;
 pub use faults::{FreezeArguments, freeze_process};
-
-/// Threads for blocking calls besides those of the volumes: for the log, and for administrators.
-const OWN_CALLS_MAX: usize = 64;
 
 /// Exit status for systemd if the cluster has refused the node for good, because it was removed or lacks its votes.
 const REFUSED: u8 = 3;
@@ -59,12 +56,9 @@ pub fn run(arguments: ServeArguments) -> CommandResult {
     }
     process::log_to_stderr();
     let config = arguments.config.load()?;
-    // Enough threads for all calls that every volume and its snapshots may have, and for the log
-    // besides.
-    let calls = (config.volumes.len() + config.snapshots.len()) * CALLS_MAX;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .max_blocking_threads(calls + OWN_CALLS_MAX)
+        .max_blocking_threads(BLOCKING_THREADS_MAX)
         .build()?;
     let mut snapshots = Snapshots::default();
     snapshots.every = arguments.snapshot_every.unwrap_or(snapshots.every);
