@@ -10,6 +10,7 @@ use crate::admin::pb;
 use crate::admin::pb::node::Standing;
 use crate::host::certificates::{ENDS_SOON, date};
 use crate::host::fence::FENCE_TROUBLE;
+use crate::node::coherence_status::COHERENCE_TROUBLE;
 
 const DAY: u64 = 24 * 60 * 60;
 
@@ -99,10 +100,14 @@ fn troubles(status: &pb::StatusReply) -> String {
 }
 
 /// What nodes report to be wrong with them, by node id. The status has more detailed fields for the answering node,
-/// except for its fence.
+/// except for its fence and the coherence of its volumes.
 pub fn reported_troubles(status: &pb::StatusReply) -> impl Iterator<Item = (u64, &String)> {
     let all = status.nodes.iter().flat_map(|node| node.troubles.iter().map(|it| (node.id, it)));
-    all.filter(|(node, trouble)| *node != status.node || trouble.starts_with(FENCE_TROUBLE))
+    all.filter(|(node, trouble)| {
+        *node != status.node
+            || trouble.starts_with(FENCE_TROUBLE)
+            || trouble.starts_with(COHERENCE_TROUBLE)
+    })
 }
 
 /// Reports when a node's certificates expire. Empty for a node without certificates. `now` is the

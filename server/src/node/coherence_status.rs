@@ -5,16 +5,42 @@ use std::collections::BTreeMap;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 
-/// The examinations that administrators wait for.
+/// Begins the troubles of a node that concern the coherence of a volume.
+pub const COHERENCE_TROUBLE: &str = "coherence: ";
+
+/// The examinations that administrators wait for, and the failures that they should know of.
 #[derive(Debug, Default)]
 pub struct CoherenceStatus {
     activities: Mutex<BTreeMap<VolumeId, String>>,
+    /// Why volumes that are served all the same have failed the test.
+    failures: Mutex<BTreeMap<VolumeId, String>>,
 }
 
 impl CoherenceStatus {
     /// What the examination of a volume is doing; none if none runs.
     pub fn activity(&self, volume: VolumeId) -> Option<String> {
         self.activities.lock().get(&volume).cloned()
+    }
+
+    /// Records why a volume that this node serves has failed the test, or that it has not.
+    pub fn set_failure(&self, volume: VolumeId, why: Option<String>) {
+        let mut failures = self.failures.lock();
+        match why {
+            Some(why) => failures.insert(volume, why),
+            None => failures.remove(&volume),
+        };
+    }
+
+    /// A warning for each volume that this node serves although it has failed the test.
+    pub fn troubles(&self) -> Vec<String> {
+        let describe = |(volume, why): (&VolumeId, &String)| {
+            format!(
+                "{COHERENCE_TROUBLE}volume {} has failed the test, so clients of different hosts can \
+                 read old data and lose updates: {why}",
+                volume.0
+            )
+        };
+        self.failures.lock().iter().map(describe).collect()
     }
 
     /// Shows the progress of an examination until the result is dropped.

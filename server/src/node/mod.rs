@@ -192,6 +192,7 @@ impl Node {
     /// What is wrong with this node, for administrators of all nodes.
     pub fn troubles(&self) -> Vec<String> {
         let mut troubles = self.trouble_report.get().map(|report| report()).unwrap_or_default();
+        troubles.extend(self.coherence.troubles());
         let deaf = self.service.listen_trouble();
         troubles.extend(deaf.map(|why| format!("clients cannot connect to {why}")));
         troubles

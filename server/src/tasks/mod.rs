@@ -1,6 +1,7 @@
 //! Background work of a node: effects of log entries, answers to other nodes, floating addresses, probes of the storage and repair.
 
 pub mod address_keeper;
+pub mod coherence_keeper;
 #[cfg(not(madsim))]
 pub mod domain_keeper;
 pub mod effects;

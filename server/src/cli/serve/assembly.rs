@@ -36,6 +36,7 @@ use crate::host::folder::NodeFolder;
 use crate::host::random::HostRandom;
 use crate::node::Node;
 use crate::node::service::TroubleReport;
+use crate::tasks::coherence_keeper;
 use crate::tasks::domain_keeper::DomainKeeper;
 use crate::tasks::incarnation::{Incarnation, LEAVE_WAIT, leave};
 use crate::tasks::peer_responder::PeerResponder;
@@ -125,6 +126,7 @@ pub async fn run(
     let node = joined.server(volumes);
     let feeder = joined.start_watchdogs(&node).await?;
     let _keeper = follow_domain(&node, &held.folder);
+    test_coherence(config, &node);
     let listen = &config.smb_listen;
     let incarnation = Incarnation::begin(node.clone(), &peers, started.effects, listen, floating);
     let serving = Serving::new(config, &node, incarnation);
@@ -299,6 +301,14 @@ impl Joined<'_> {
         };
         watchdog_device::disarm(feeder, self.config, node).await;
         why
+    }
+}
+
+/// Tests the volumes against other hosts. A node that only its own host can reach needs no test.
+fn test_coherence(config: &NodeConfig, node: &Arc<Node>) {
+    if !config.peer_listen.ip().is_loopback() {
+        // The task ends with the process.
+        coherence_keeper::start(node);
     }
 }
 

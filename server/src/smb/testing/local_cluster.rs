@@ -125,11 +125,25 @@ impl LocalCluster {
 
     /// Lets another node begin a life. It never answers requests.
     pub(crate) fn join(&self, node: NodeId) {
+        self.join_on(node, "boot");
+    }
+
+    /// Applies a command of another node.
+    pub(crate) fn apply_as(&self, node: NodeId, command: Command) -> Outcome {
+        let mut log = self.log.lock();
+        log.sequence += 1;
+        let incarnation = log.state.node(node).expect("the node has joined").incarnation;
+        let submit = SubmitId { node, incarnation, sequence: log.sequence };
+        log.apply(submit, command, 0).outcome
+    }
+
+    /// Like [`LocalCluster::join`], on the host with this boot id.
+    pub(crate) fn join_on(&self, node: NodeId, boot_id: &str) {
         let mut log = self.log.lock();
         log.sequence += 1;
         let (incarnation, sequence) = (Incarnation(0), log.sequence);
         let identity = NodeIdentity {
-            boot_id: "boot".to_owned(),
+            boot_id: boot_id.to_owned(),
             machine_version: version::NEWEST,
             ..NodeIdentity::default()
         };
