@@ -112,10 +112,16 @@ impl Comparison {
         self.log_changes(&troubles);
         disconnect_clients_of_unserved_volumes(node, &troubles);
 
+        let has_lease = node.cluster.node_lease().holds(now);
+        let has_outage = troubles.iter().any(VolumeTrouble::is_outage);
+        if !has_lease && has_outage && node.storage.turns_clients_away() {
+            // The node may be about to be fenced, and must not take its clients back meanwhile.
+            return;
+        }
         let state = node.cluster.state();
         let me = node.cluster.life().node;
         // Without its lease this node's replica may be out of date.
-        let own = state.node(me).filter(|_| node.cluster.node_lease().holds(now));
+        let own = state.node(me).filter(|_| has_lease);
         // Other nodes probe by writing only while the log shows this node's outage.
         let own = own.filter(|own| own.volume_troubles == troubles);
         let others_that = |is_meant: &dyn Fn(&NodeRecord, &NodeRecord) -> bool| {

@@ -161,6 +161,9 @@ async fn a_node_that_alone_is_stalled_gives_its_clients_up_until_it_recovers() {
     scene.pass(14).await;
     assert!(scene.node.turns_clients_away() && scene.node.witness.leaves(&scene.node));
     assert_eq!(scene.reply(&barrier).await, None, "a node that waits has it fenced");
+    scene.cluster.node_lease().lapse(scene.node.clock.boot());
+    scene.pass(1).await;
+    assert!(scene.node.turns_clients_away(), "it is suspected, and still stalled");
     scene.probe(None).await;
     scene.pass(1).await;
     assert!(!scene.node.turns_clients_away());
