@@ -161,8 +161,14 @@ def mount_hangs(cluster):
     await_writes(writers)
     cluster.expect_fenced(1)
     pauses = finish(cluster, writers, 2)
-    cluster.running[1].wait(LIMIT_SECONDS)
-    cluster.serve(1)
+
+    def starts_anew():
+        # The node notices either the dead mount or the fence first. In the second case its process ends.
+        if cluster.running[1].poll() is not None:
+            cluster.serve(1)
+        return "waits for its storage" in cluster.status(1)
+
+    until("node 1 waits for its storage", starts_anew, LIMIT_SECONDS)
     cluster.await_volume_state(asked=2, node=1, state="missing")
     cluster.unmount(1)
     cluster.mount(1)
