@@ -12,8 +12,10 @@
 //! The lease of the previous term's leader is known more precisely. No other node granted it one in that term, and a
 //! leader's own lease is short ([`OWN_LENGTH`]). The clients of a leader that stands still therefore wait little longer
 //! than others, although an election comes first.
+//!
+//! Nothing waits for the lease of a process that is known to have ended: its successor holds the data directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use holdfast_proto::types::NodeId;
@@ -51,6 +53,8 @@ struct Book {
     at: BTreeMap<NodeLife, Duration>,
     /// Incarnations whose end was proposed, and how many of these proposals were not refused.
     ending: BTreeMap<NodeLife, usize>,
+    /// Incarnations whose successor has reported that their process has ended.
+    without_process: BTreeSet<NodeLife>,
     /// The last leader other than this node.
     leader: Option<Leader>,
 }
@@ -96,13 +100,22 @@ impl NodeLeaseExpiry {
     /// How long the leader of `term` must wait before it may propose `command`. None: it may propose it now, and from
     /// now on the incarnation gets no lease.
     pub fn wait_for(&self, term: u64, command: &Command, now: Duration) -> Option<Duration> {
+        if let Command::FenceNode { life, proof: FenceProof::Rejoined, .. } = command {
+            let mut book = self.book.lock();
+            book.turn_to(term, now);
+            book.without_process.insert(*life);
+        }
         let (life, over) = end_by_word(command)?;
         if planted::is(PlantedBug::ProofBeforeLeaseEnd) {
             return None;
         }
         let mut book = self.book.lock();
         book.turn_to(term, now);
-        let left = (book.lease_end(life) + DRIFT + over).saturating_sub(now);
+        // Timed fencing also waits for operations that the storage still carries out.
+        let left = match over.is_zero() && book.without_process.contains(&life) {
+            true => Duration::ZERO,
+            false => (book.lease_end(life) + DRIFT + over).saturating_sub(now),
+        };
         if book.term == term && left.is_zero() {
             *book.ending.entry(life).or_default() += 1;
             return None;
@@ -132,6 +145,7 @@ impl NodeLeaseExpiry {
         let mut book = self.book.lock();
         book.at.retain(|life, at| keep(*life) || now < *at + LENGTH + DRIFT);
         book.ending.retain(|life, _| keep(*life));
+        book.without_process.retain(|life| keep(*life));
     }
 }
 
@@ -195,6 +209,19 @@ mod tests {
 
     fn by_command() -> Command {
         fence(FenceProof::Command { exit_status: 0 })
+    }
+
+    #[test]
+    fn nothing_but_timed_fencing_waits_for_the_lease_of_an_ended_process() {
+        let granted = NodeLeaseExpiry::default();
+        assert!(granted.grant(3, LIFE, ms(10_000)));
+        assert!(granted.wait_for(3, &by_command(), ms(10_001)).is_some());
+        assert_eq!(granted.wait_for(3, &fence(FenceProof::Rejoined), ms(10_002)), None);
+        assert_eq!(granted.wait_for(3, &by_command(), ms(10_003)), None);
+        assert!(granted.wait_for(3, &fence(FenceProof::LeaseOver), ms(10_004)).is_some());
+        let life = NodeLife { incarnation: Incarnation(6), ..LIFE };
+        let note = Command::NoteFencing { life, fencer: NodeId(1), under_way: true };
+        assert!(granted.wait_for(3, &note, ms(10_005)).is_some(), "the successor has a process");
     }
 
     #[test]
