@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use holdfast_proto::types::VolumeId;
 
-use crate::command::{FenceProof, NodeIdentity, NodeLife, VolumeTrouble};
+use crate::command::{FenceProof, NodeIdentity, NodeLife, StorageClient, VolumeTrouble};
 
 /// A node's clocks. Decisions that nodes share do not depend on them: replicated time comes from the log.
 pub trait Clock: Send + Sync {
@@ -34,6 +34,18 @@ pub trait Random: Send + Sync {
 pub trait StorageCheck: Send + Sync {
     /// The volumes that the node still waits for, by id. Must not block.
     fn troubles(&self) -> Vec<VolumeTrouble>;
+    /// The longest time for which a node that is fenced repeatedly waits. `None` unless the host gets its storage back by
+    /// itself: [`StorageCheck::restore`] is then never called.
+    fn max_rejoin_delay(&self) -> Option<Duration> {
+        None
+    }
+    /// Lets the host begin to get its storage back. Called once, when the log shows no standing life of this node.
+    /// `fenced` is the earlier life, unless there was none or it has left in order.
+    fn restore(&self, _fenced: Option<NodeIdentity>) {}
+    /// The clients through which the new life reaches its volumes, once there are no troubles.
+    fn clients(&self) -> Vec<StorageClient> {
+        Vec::new()
+    }
 }
 
 /// For nodes that have no storage to wait for.
@@ -72,6 +84,10 @@ pub trait Fencer: Send + Sync {
     /// True if the incarnation ran on this host, and the host has booted since. Its kernel is gone, and with it
     /// everything that it still had to write. [`Fencer::fence`] then cuts off nothing.
     fn has_rebooted_since(&self, _identity: &NodeIdentity) -> bool {
+        false
+    }
+    /// True if [`Fencer::fence`] hits this incarnation alone, and neither its host nor a later incarnation there.
+    fn spares_successor(&self, _identity: &NodeIdentity) -> bool {
         false
     }
     /// True if [`Fencer::fence`] may cut the incarnation off while its process runs on. The log must then record the

@@ -82,10 +82,13 @@ impl Starting {
         if replica.state().is_removed(node) {
             return Err(StartError::TurnedAway(removed(node.0)));
         }
+        if let Some(max_delay) = self.ports.storage.max_rejoin_delay() {
+            self.readmit(parts, max_delay).await?;
+        }
         self.wait_for_storage(parts).await;
         self.catch_up(parts).await?;
         let mut id = self.join_id();
-        let identity = self.config.identity.clone();
+        let identity = self.identity();
         let mut command = Command::JoinNode { node, identity, proof: FenceProof::Rejoined };
         loop {
             match parts.submitter.submit_as(id, command.clone(), JOIN_LIMIT).await {
@@ -97,7 +100,7 @@ impl Starting {
                 // the earlier process.
                 Ok(Outcome::Refused(Refusal::NodeLives)) => {
                     let proof = self.await_end_of_earlier_life(parts).await;
-                    let identity = self.config.identity.clone();
+                    let identity = self.identity();
                     command = Command::JoinNode { node, identity, proof };
                     id = self.join_id();
                 }
@@ -193,15 +196,22 @@ impl Starting {
         }
     }
 
+    fn identity(&self) -> NodeIdentity {
+        NodeIdentity {
+            storage_clients: self.ports.storage.clients(),
+            ..self.config.identity.clone()
+        }
+    }
+
     /// Before the join, ids belong to no incarnation. Each attempt that gets a reply is followed by one with a new id.
     fn join_id(&self) -> SubmitId {
         let sequence = self.ports.random.next_u64() >> 1;
         SubmitId { node: self.config.node, incarnation: Incarnation(0), sequence }
     }
 
-    /// Waits until another node has fenced this node's earlier life. Only if no other node runs that could do so, this
-    /// one does. Returns the proof for the join.
-    async fn await_end_of_earlier_life(&self, parts: &Parts) -> FenceProof {
+    /// Waits until another node has fenced this node's earlier life. This one does so only if that cannot hit itself, or
+    /// no other node runs that could. Returns the proof for the join.
+    pub(super) async fn await_end_of_earlier_life(&self, parts: &Parts) -> FenceProof {
         let (node, replica) = (self.config.node, &parts.submitter.replica);
         tracing::info!(%node, "waiting until this node's earlier incarnation is fenced");
         let others = match parts.changes.roster.members().len() {
@@ -230,12 +240,14 @@ impl Starting {
                 return FenceProof::LeaseOver;
             }
             // A command that cuts the host off, or turns it off, would hit this life, too.
-            let has_rebooted = self.ports.fencer.has_rebooted_since(&record.identity);
-            if !has_rebooted && Instant::now() < others_until {
+            let fencer = &self.ports.fencer;
+            let is_harmless = fencer.has_rebooted_since(&record.identity)
+                || fencer.spares_successor(&record.identity);
+            if !is_harmless && Instant::now() < others_until {
                 sleep(STATE_POLL_INTERVAL).await;
                 continue;
             }
-            if !has_rebooted && self.is_another_node_serving(parts).await {
+            if !is_harmless && self.is_another_node_serving(parts).await {
                 sleep(STATE_POLL_INTERVAL).await;
                 continue;
             }
@@ -301,7 +313,7 @@ impl Starting {
         None
     }
 
-    async fn note_proof(
+    pub(super) async fn note_proof(
         &self,
         parts: &Parts,
         life: NodeLife,

@@ -3,6 +3,7 @@
 pub mod folder;
 pub mod founders;
 pub mod joining;
+mod readmission;
 pub mod recovery;
 pub mod start;
 pub mod starting_view;

@@ -1,0 +1,183 @@
+//! The start of a node whose host gets its storage back by itself after a fence.
+//!
+//! The earlier life must have ended in the log before the storage is given back, and not only with the join. A node that
+//! is fenced again and again waits longer each time, because every failover makes its clients wait.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_proto::types::Incarnation;
+use tokio::time::sleep;
+
+use super::start::{Parts, StartError, Starting};
+use crate::handle::SubmitError;
+use crate::raft::membership::folder_identity::forgot;
+use crate::state::{NodeEnd, NodeRecord, NodeStatus};
+
+/// Where the node's store keeps its [`FenceHistory`].
+const HISTORY_KEY: &[u8] = b"node/fence-history";
+/// The delay after the second fence. Each further one doubles it.
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+/// How long a node must have run without a fence for earlier ones to be forgotten.
+const STABLE_TIME: Duration = Duration::from_secs(600);
+/// How long one attempt to read the current state may take.
+const READ_LIMIT: Duration = Duration::from_secs(10);
+/// The pause after a proof that the log has not taken.
+const RETRY: Duration = Duration::from_millis(200);
+
+impl Starting {
+    /// Ends the earlier life, waits if the node flaps, and lets the host restore its storage.
+    pub(super) async fn readmit(
+        &self,
+        parts: &Parts,
+        max_delay: Duration,
+    ) -> Result<(), StartError> {
+        // A state that is current once is enough. Clients wait for what follows.
+        while let Err(error) = parts.submitter.read_index(READ_LIMIT).await {
+            match error {
+                SubmitError::Unknown => tracing::info!("no quorum yet"),
+                SubmitError::Ended => return Err(StartError::Closed),
+            }
+        }
+        let earlier = self.end_earlier_life(parts).await?;
+        let fenced = earlier.filter(|record| record.status != NodeStatus::Ended(NodeEnd::Left));
+        if let Some(record) = &fenced {
+            self.delay_return(record.incarnation, max_delay).await;
+        }
+        self.ports.storage.restore(fenced.map(|record| record.identity));
+        Ok(())
+    }
+
+    /// Returns the record of the earlier life when the log has its end. `None` if there was no such life.
+    async fn end_earlier_life(&self, parts: &Parts) -> Result<Option<NodeRecord>, StartError> {
+        let node = self.config.node;
+        let latest = || parts.submitter.replica.state().node(node).cloned();
+        let standing = || latest().filter(|record| !record.has_ended());
+        while let Some(record) = standing() {
+            // Only the holder of the same data directory knows that the earlier process has ended.
+            if record
+                .identity
+                .folder
+                .is_some_and(|folder| Some(folder) != self.config.identity.folder)
+            {
+                return Err(StartError::TurnedAway(forgot(node.0)));
+            }
+            let proof = self.await_end_of_earlier_life(parts).await;
+            if standing().is_some() {
+                self.note_proof(parts, record.life(node), proof, Vec::new()).await;
+            }
+            if standing().is_some() {
+                sleep(RETRY).await;
+            }
+        }
+        Ok(latest())
+    }
+
+    /// The history only damps flapping. A store that fails does not keep the node out.
+    async fn delay_return(&self, fenced: Incarnation, max_delay: Duration) {
+        let kv = &self.ports.kv;
+        let stored = kv.get(HISTORY_KEY).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read how often this node was fenced");
+            None
+        });
+        let before = stored.and_then(|bytes| FenceHistory::decode(&bytes)).unwrap_or_default();
+        let now = self.ports.clock.wall();
+        let history = before.after_fence(fenced, now, max_delay);
+        let save = async {
+            kv.write(vec![(HISTORY_KEY.to_vec(), Some(history.encode()))]).await?;
+            kv.flush().await
+        };
+        if let Err(error) = save.await {
+            tracing::warn!(%error, "cannot record how often this node was fenced");
+        }
+        let delay = history.remaining_delay(now, max_delay);
+        if !delay.is_zero() {
+            tracing::warn!(
+                fences = history.fences,
+                ?delay,
+                "this node was fenced repeatedly, and waits before it joins"
+            );
+            sleep(delay).await;
+        }
+    }
+}
+
+/// The recent fences of this node. Times are wall-clock times, because the history outlasts boots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct FenceHistory {
+    /// Fences since the node last ran for [`STABLE_TIME`].
+    fences: u64,
+    /// The last life that was counted.
+    incarnation: u64,
+    /// When the node may join after that life, in milliseconds since 1970.
+    return_millis: u64,
+}
+
+impl FenceHistory {
+    fn after_fence(self, fenced: Incarnation, now: Duration, max_delay: Duration) -> FenceHistory {
+        if self.incarnation == fenced.0 {
+            return self;
+        }
+        let was_stable = now >= Duration::from_millis(self.return_millis) + STABLE_TIME;
+        let earlier = if was_stable { 0 } else { self.fences };
+        let delay = match earlier.checked_sub(1) {
+            None => Duration::ZERO,
+            Some(doublings) => (FIRST_DELAY * (1 << doublings.min(20))).min(max_delay),
+        };
+        let return_millis = u64::try_from((now + delay).as_millis()).unwrap_or(u64::MAX);
+        FenceHistory { fences: earlier.saturating_add(1), incarnation: fenced.0, return_millis }
+    }
+
+    /// At most `max_delay`, even if the clock was set back.
+    fn remaining_delay(&self, now: Duration, max_delay: Duration) -> Duration {
+        Duration::from_millis(self.return_millis).saturating_sub(now).min(max_delay)
+    }
+
+    fn encode(&self) -> Bytes {
+        [self.fences, self.incarnation, self.return_millis]
+            .into_iter()
+            .flat_map(u64::to_le_bytes)
+            .collect()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<FenceHistory> {
+        let fields: [[u8; 8]; 3] = bytes.as_chunks().0.try_into().ok()?;
+        let [fences, incarnation, return_millis] = fields.map(u64::from_le_bytes);
+        Some(FenceHistory { fences, incarnation, return_millis })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: Duration = Duration::from_secs(20);
+    const BEGIN: Duration = Duration::from_secs(1_800_000_000);
+
+    #[test]
+    fn a_node_that_flaps_waits_longer_each_time_until_it_has_been_stable() {
+        let mut history = FenceHistory::default();
+        let mut now = BEGIN;
+        let mut delays = Vec::new();
+        for (life, uptime) in (1..).zip([60, 60, 60, 60, 60, 60, 60, 599, 600, 60]) {
+            now += Duration::from_secs(uptime);
+            let stored = history.after_fence(Incarnation(life), now, MAX).encode();
+            history = FenceHistory::decode(&stored).unwrap();
+            let delay = history.remaining_delay(now, MAX);
+            now += delay;
+            delays.push(delay.as_secs());
+        }
+        assert_eq!(delays, [0, 1, 2, 4, 8, 16, 20, 20, 0, 1]);
+    }
+
+    #[test]
+    fn a_restart_during_the_delay_does_not_prolong_it() {
+        let flapping =
+            FenceHistory { fences: 4, incarnation: 1, return_millis: BEGIN.as_secs() * 1000 };
+        let history = flapping.after_fence(Incarnation(2), BEGIN, MAX);
+        let later = BEGIN + Duration::from_secs(3);
+        let again = history.after_fence(Incarnation(2), later, MAX);
+        assert_eq!(again.remaining_delay(later, MAX), Duration::from_secs(5));
+        assert_eq!(again.remaining_delay(Duration::ZERO, MAX), MAX);
+    }
+}
