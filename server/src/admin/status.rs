@@ -228,6 +228,9 @@ pub(super) fn proof_of(proof: &FenceProof, identity: &NodeIdentity) -> String {
         FenceProof::Command { .. } if identity.watchdog_seconds > 0 => {
             "by a fence method or its watchdog device".to_owned()
         }
+        FenceProof::Command { .. } if !identity.storage_clients.is_empty() => {
+            "its storage clients were evicted, or are gone".to_owned()
+        }
         FenceProof::Command { exit_status } => format!("fence command, exit status {exit_status}"),
         FenceProof::LeaseOver => "without a proof: its lease was over".to_owned(),
     }

@@ -3,18 +3,14 @@
 use std::error::Error;
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Subcommand;
-use holdfast_proto::types::Guid;
 
 use super::node_selector::{ConfigFile, done};
 use super::{CommandResult, block_on};
 use crate::config::NodeConfig;
 use crate::host::certificates::CertificateFolder;
-use crate::host::clock::HostClock;
 use crate::host::fence::{FenceContext, NodeFencer};
-use crate::host::folder::LifeStamp;
 
 /// Commands for settings files.
 #[derive(Subcommand)]
@@ -76,6 +72,17 @@ const EXAMPLE: &str = r#"A configuration file:
                                    # the command for others. "command": always
                                    # the command, for storage that can write
                                    # after a process has ended (FUSE, NFS)
+  unfence_command = ["/usr/local/sbin/let-in"]   # optional: undoes the command.
+                                   # Root runs it on the fenced host, between
+                                   # unmounting and mounting the volume
+  max_rejoin_delay_seconds = 20    # default; 0 to 3600: the longest wait of a
+                                   # node that is fenced repeatedly
+
+  [fence.cephfs]                   # in place of a command: evicts the node's
+  file_system = "files"            # mount of CephFS; see docs/cephfs.md
+  user = "holdfast-fence"          # default
+  config = "/etc/ceph/ceph.conf"   # default
+  keyring = "/etc/ceph/ceph.client.holdfast-fence.keyring"   # default
 
   [fence.agent]                    # in place of a command: an agent of Pacemaker
   name = "fence_redfish"           # turns hosts off; see docs/fence-agents.md
@@ -114,7 +121,7 @@ The fence command cuts a node off from the storage, or turns its host off. The o
   - Several nodes can run the command at the same time, and repeatedly. When one run has succeeded, the others are killed.
   - The command does not run for a node whose host has rebooted since.
   - With use = "command", it also runs for a node that was started again without having ended in order. Another node runs it, or, after 5 s, the node itself. Until then, the node does not join.
-  - Give a host its storage back before `holdfast serve` starts there again.
+  - Without an unfence_command, give a host its storage back yourself, before `holdfast serve` starts there again.
   - Standard input is empty. The first 4 KiB of the output are logged. Processes that the command leaves in its process group are killed.
   - If a volume has a command of its own, its files are taken over as soon as that command has succeeded. The cut-off node must be started again. Use the same commands on every node.
 
@@ -130,7 +137,9 @@ Environment of the fence command:
   HOLDFAST_ATTEMPT                     1 for this node's first run against that incarnation
   HOLDFAST_TIMEOUT_SECONDS             time that the command has
   HOLDFAST_VOLUME                      only for [volume.fence]: number of the volume
-  PATH                                 a fixed path; no other variables are set"#;
+  PATH                                 a fixed path; no other variables are set
+
+The unfence command gets HOLDFAST_NODE, HOLDFAST_NODE_NAME and HOLDFAST_PEER_ADDRESS of its own host, HOLDFAST_VOLUME and HOLDFAST_TIMEOUT_SECONDS."#;
 
 fn listed(addresses: &[SocketAddr]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
@@ -170,18 +179,7 @@ fn is_for_this_host(config: &NodeConfig) -> bool {
 
 /// Checks the fence methods as a node does at its start.
 async fn fence_problems(config: &NodeConfig) -> Result<Vec<String>, Box<dyn Error + Send + Sync>> {
-    let context = FenceContext {
-        own: config.id,
-        own_address: config.peer_listen.ip(),
-        process: LifeStamp::of_this_process()?,
-        // Only fencing itself needs the id, and the cluster may not exist yet.
-        cluster: Guid::ZERO,
-        volume: None,
-        clock: Arc::new(HostClock),
-        log: Arc::default(),
-    };
-    let volumes = config.volumes.keys().copied().collect();
-    Ok(NodeFencer::new(&config.fence, volumes, context).check().await)
+    Ok(NodeFencer::new(&config.fence, FenceContext::for_checks(config)?).check().await)
 }
 
 /// Names what the node needs and this host lacks. Empty if the file is for another host.

@@ -13,7 +13,7 @@ use super::node_selector::ConfigFile;
 use crate::admin::{AdminClient, AdminError, finding_from_wire, pb};
 use crate::cli::dev;
 use crate::config::NodeConfig;
-use crate::doctor::{Finding, Level, domain, host, reach, verdict};
+use crate::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
 use crate::host::clock::HostClock;
 use crate::host::folder::NodeFolder;
 use progress::ProgressPrinter;
@@ -88,6 +88,7 @@ fn judge(arguments: &DoctorArguments) -> Result<Judged, Box<dyn std::error::Erro
     let progress = ProgressPrinter::start("disks and volumes of this host")?;
     let findings = runtime.block_on(async {
         let mut findings = host::examine(&config, trials).await;
+        findings.extend(cephfs_fence::examine(&config).await);
         findings.extend(examine_cluster(&config, &progress).await);
         findings
     });

@@ -28,6 +28,8 @@ mod json;
 mod listing;
 mod mac_metadata;
 mod members;
+#[cfg(not(madsim))]
+mod mount_helper;
 mod node;
 mod node_selector;
 mod packaging;
@@ -98,12 +100,15 @@ enum Command {
         `holdfast cluster init` must have created its data directory.\n\n\
         SIGTERM ends the node in order, and other nodes continue at once with what it served. A node that the \
         others have fenced ends itself with SIGKILL. Run it under a supervisor that always starts it again \
-        (systemd: Restart=always, RestartSec=1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \
+        (systemd: Restart=always, RestartSec=0.1, StartLimitIntervalSec=0). As a systemd service with Type=notify, \
         it ends with 3 if the cluster refuses the node for good, because it was removed or lost its data \
         (RestartPreventExitStatus=3).\n\n\
         The log goes to standard error. The environment variable HOLDFAST_LOG sets its level, for example info, \
         debug or holdfast_server=trace.")]
     Serve(serve::ServeArguments),
+    /// Mount volumes anew after this host was fenced
+    #[command(long_about = mount_helper::LONG_ABOUT)]
+    MountHelper(mount_helper::MountHelperArguments),
     /// Create a cluster, and change its settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
@@ -192,6 +197,7 @@ pub fn main() -> ExitCode {
         Command::Dev(arguments) => dev::run(arguments),
         Command::Chaos(arguments) => chaos::run(arguments),
         Command::Serve(arguments) => serve::run(arguments),
+        Command::MountHelper(arguments) => mount_helper::run(&arguments),
         Command::FreezeProcess(arguments) => serve::freeze_process(&arguments),
         Command::Cluster(command) => cluster::run(command),
         Command::Config(command) => config::run(command),

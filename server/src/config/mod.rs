@@ -30,8 +30,8 @@ use holdfast_proto::types::{NodeId, VolumeId};
 use crate::input::{self, InputError, SizeLimit};
 use crate::vfs::SnapshotPattern;
 pub use fence::{
-    AgentParameters, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse, VolumeFence,
-    WatchdogSettings,
+    AgentParameters, CephFsFence, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse,
+    VolumeFence, WatchdogSettings,
 };
 pub use metrics::MetricsSettings;
 pub use problem::{ConfigError, Problem};

@@ -9,6 +9,8 @@
 
 pub mod answering;
 pub mod availability;
+#[cfg(not(madsim))]
+pub mod cephfs_fence;
 pub mod clock;
 pub mod coherence;
 #[cfg(not(madsim))]

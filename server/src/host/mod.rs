@@ -1,5 +1,5 @@
 //! Everything that a node uses of its machine: clocks, random numbers, processes, its data
-//! directory, certificates, fencing, the audit log and the network interface of floating addresses.
+//! directory, certificates, fencing, mounts, the audit log and the network interface of floating addresses.
 
 pub mod addresses;
 pub mod audit;
@@ -9,6 +9,8 @@ pub mod clock;
 pub mod fence;
 #[cfg(not(madsim))]
 pub mod folder;
+#[cfg(not(madsim))]
+pub mod mounts;
 #[cfg(not(madsim))]
 pub mod process;
 pub mod random;

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::faults::OwnProcess;
+use super::readmission::ReadmittedStorage;
 use super::storage::{Storage, Unserved, Volumes};
 use super::systemd::Reports;
 use super::{Held, identity, process, watchdog_device};
@@ -90,9 +91,6 @@ pub async fn run(
     let admin = admin::serve(&held.folder, admin, stop.wait());
     tokio::pin!(admin);
 
-    // The node votes meanwhile, and joins when this has ended.
-    let awaited = storage.clone();
-    tokio::spawn(async move { awaited.wait().await });
     let cluster_thread = raft::ClusterThread::begin()?;
     cluster_thread.handle().map(|runtime| cluster_runtime.set(runtime));
     let started = tokio::select! {
@@ -117,7 +115,7 @@ pub async fn run(
         biased;
         () = &mut asked_to_end => Ok(None),
         ended = &mut admin => Err(Unserved::Failed(admin_ended(ended))),
-        settled = storage.settle(&*joined.member) => settled.map(Some),
+        settled = storage.volumes.settle(&*joined.member) => settled.map(Some),
     };
     let volumes = match settled {
         Ok(Some(volumes)) => volumes,
@@ -138,7 +136,7 @@ fn admin_service(
     membership: &Arc<OnceLock<Membership>>,
     fencings: Arc<FenceLog>,
     waits: bool,
-    storage: &Arc<Storage>,
+    storage: &Arc<ReadmittedStorage>,
     before: BeforeJoin,
 ) -> Arc<AdminService> {
     let volumes = config.volumes.keys().copied().collect();
@@ -256,7 +254,7 @@ impl Joined<'_> {
         &self,
         node: &Arc<Node>,
         serving: &Serving,
-        storage: &Arc<Storage>,
+        storage: &Arc<ReadmittedStorage>,
         feeder: Option<WatchdogFeeder>,
         mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
         mut admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
@@ -264,7 +262,7 @@ impl Joined<'_> {
         let (member, own) = (&self.member, node.clone());
         let lease = member.node_lease().clone();
         let may_touch = move || lease.holds(own.clock.boot()) && !own.service.is_withdrawn();
-        let collecting = tokio::spawn(storage.clone().collect_streams(may_touch));
+        let collecting = tokio::spawn(storage.volumes.clone().collect_streams(may_touch));
         // Ends with the process.
         tokio::spawn(storage_monitor::run(node.clone()));
         let why = tokio::select! {
@@ -280,9 +278,12 @@ impl Joined<'_> {
             }
             ended = &mut admin => Err(admin_ended(ended)),
             () = node.storage.lost() => Ok(Ended::WithoutStorage),
-            unserved = storage.watch(&**member) => without_storage(unserved),
+            unserved = storage.volumes.watch(&**member) => without_storage(unserved),
         };
         collecting.abort();
+        if matches!(why, Ok(Ended::WithoutStorage)) {
+            storage.end_if_clients_are_evicted();
+        }
         if let Some(witness) = &serving.witness {
             witness.leave().await;
         }
@@ -458,12 +459,12 @@ async fn ports(
     random: &Arc<dyn Random>,
     fencings: &Arc<FenceLog>,
     peers: &Arc<PeerResponder>,
-) -> Result<(raft::Ports, Arc<Storage>, Guid, bool), Error> {
+) -> Result<(raft::Ports, Arc<ReadmittedStorage>, Guid, bool), Error> {
     let stores = held.folder.open_stores().await?;
     let cluster_id = held.folder.check_members(config, &stores).await?;
     let waits = held.folder.waits_to_be_added(&stores).await?;
     let fencer = fencer(config, held, cluster_id, clock, fencings);
-    let storage = Arc::new(Storage::new(config, cluster_id));
+    let storage = ReadmittedStorage::begin(config, Storage::new(config, cluster_id), &fencer);
     let ports = raft::Ports {
         disk: stores.disk,
         kv: stores.kv,
@@ -489,11 +490,12 @@ fn fencer(
         process: held.stamp.clone(),
         cluster: cluster_id,
         volume: None,
+        volumes: config.volumes.clone(),
+        folder: config.folder.clone(),
         clock: Arc::clone(clock),
         log: Arc::clone(fencings),
     };
-    let volumes = config.volumes.keys().copied().collect();
-    let fencer = Arc::new(NodeFencer::new(&config.fence, volumes, context));
+    let fencer = Arc::new(NodeFencer::new(&config.fence, context));
     // The task ends with the runtime, and so with the process.
     tokio::spawn(fencer.clone().keep_checking());
     fencer

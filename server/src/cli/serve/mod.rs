@@ -7,15 +7,18 @@
 mod assembly;
 mod faults;
 mod process;
+mod readmission;
 mod storage;
 mod systemd;
 mod watchdog_device;
 
 use std::error::Error;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use holdfast_cluster::command::NodeIdentity;
+use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{Snapshots, StartError};
 use holdfast_cluster::version;
 use holdfast_proto::types::VolumeId;
@@ -26,10 +29,15 @@ use assembly::Ended;
 use crate::cli::CommandResult;
 use crate::cli::node_selector::ConfigFile;
 use crate::config::{NodeConfig, WatchdogSettings};
+use crate::host::clock::HostClock;
 use crate::host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
 use crate::host::random::HostRandom;
 use crate::vfs::local::BLOCKING_THREADS_MAX;
 pub use faults::{FreezeArguments, freeze_process};
+pub use process::log_to_stderr;
+
+/// systemd restarts the node at once, which speeds up a failover. A node that cannot start must not flood the journal.
+const SHORTEST_FAILED_RUN: Duration = Duration::from_secs(1);
 
 /// Exit status for systemd if the cluster has refused the node for good, because it was removed or lacks its votes.
 const REFUSED: u8 = 3;
@@ -48,6 +56,17 @@ pub struct ServeArguments {
 }
 
 pub fn run(arguments: ServeArguments) -> CommandResult {
+    let begun = HostClock.boot();
+    let served = run_node(arguments);
+    if served.is_err() && std::env::var_os("NOTIFY_SOCKET").is_some() {
+        let rest = SHORTEST_FAILED_RUN.saturating_sub(HostClock.boot().saturating_sub(begun));
+        #[allow(clippy::disallowed_methods, reason = "the runtime has ended")]
+        std::thread::sleep(rest);
+    }
+    served
+}
+
+fn run_node(arguments: ServeArguments) -> CommandResult {
     if cfg!(feature = "planted") {
         return Err("this program was built with bugs on purpose, for the simulation only".into());
     }
@@ -150,6 +169,7 @@ fn identity(config: &NodeConfig, held: &Held) -> NodeIdentity {
         folder: None,
         fenced_by_command: all,
         volumes_by_command: some.collect(),
+        // Filled in later, when the volumes are mounted.
         storage_clients: Vec::new(),
         watchdog_seconds: config
             .fence
@@ -163,7 +183,6 @@ fn identity(config: &NodeConfig, held: &Held) -> NodeIdentity {
 mod tests {
     use std::fs::{self, File};
     use std::io::Write;
-    use std::time::Duration;
 
     use holdfast_proto::types::Guid;
     use rustix::fs::Mode;

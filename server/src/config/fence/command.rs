@@ -43,6 +43,25 @@ impl FenceCommand {
         check_program(&self.program)
     }
 
+    /// Checks a program that root is to run. Only root may be able to change or replace it.
+    ///
+    /// # Errors
+    /// What is wrong with the program, and what would be right.
+    pub fn check_program_for_root(&self) -> Result<(), String> {
+        self.check_program()?;
+        let unreadable = |error| format!("{}: {error}", self.program.display());
+        let real = fs::canonicalize(&self.program).map_err(unreadable)?;
+        for path in self.program.ancestors().chain(real.ancestors()) {
+            if fs::metadata(path).map_err(unreadable)?.uid() != 0 {
+                let shown = path.display();
+                return Err(format!(
+                    "root runs the unfence command, and another user owns {shown}: chown root {shown}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Reads the command in the setting `key`.
     pub(super) fn read(
         section: &Section<'_>,

@@ -1,6 +1,7 @@
 //! The sections `[fence]` and `[volume.fence]`: the method by which nodes are cut off from the storage.
 
 mod agent;
+mod cephfs;
 mod command;
 mod watchdog;
 
@@ -11,6 +12,7 @@ use holdfast_proto::types::VolumeId;
 
 use super::reader::Section;
 pub use agent::{AgentParameters, FenceAgent};
+pub use cephfs::CephFsFence;
 pub use command::FenceCommand;
 pub use watchdog::WatchdogSettings;
 
@@ -18,13 +20,17 @@ pub use watchdog::WatchdogSettings;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_SECONDS: std::ops::RangeInclusive<u64> = 1..=600;
 /// The settings and subsections that select a method. A section has at most one of them.
-const METHOD_KEYS: &[&str] = &["command", "agent"];
+const METHOD_KEYS: &[&str] = &["command", "agent", "cephfs"];
+/// The longest delay of a node that flaps, if none is configured. With the time to mount and to join, it serves within 30 s.
+const REJOIN_DELAY_DEFAULT: Duration = Duration::from_secs(20);
+const REJOIN_DELAY_SECONDS: std::ops::RangeInclusive<u64> = 0..=3600;
 
 /// What cuts a node off from the storage, or its host from power.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FenceMethod {
     Command(FenceCommand),
     Agent(FenceAgent),
+    CephFs(CephFsFence),
 }
 
 impl FenceMethod {
@@ -33,6 +39,7 @@ impl FenceMethod {
         match self {
             FenceMethod::Command(command) => command.timeout,
             FenceMethod::Agent(agent) => agent.command.timeout,
+            FenceMethod::CephFs(cephfs) => cephfs.timeout,
         }
     }
 
@@ -40,18 +47,21 @@ impl FenceMethod {
     fn read(section: &Section<'_>, key: &'static str, timeout: Duration) -> Option<FenceMethod> {
         match key {
             "agent" => FenceAgent::read(&section.section(key), timeout).map(FenceMethod::Agent),
+            "cephfs" => CephFsFence::read(&section.section(key), timeout).map(FenceMethod::CephFs),
             _ => FenceCommand::read(section, key, timeout).map(FenceMethod::Command),
         }
     }
 
-    /// The section `table` with this method.
-    fn to_toml(&self, table: &str, used: FenceUse) -> String {
-        let common = format!("timeout_seconds = {}\n{}", self.timeout().as_secs(), used.to_toml());
+    /// The section `table` with this method. `further` has the lines of other settings in it.
+    fn to_toml(&self, table: &str, used: FenceUse, further: &str) -> String {
+        let common =
+            format!("timeout_seconds = {}\n{}{further}", self.timeout().as_secs(), used.to_toml());
         match self {
             FenceMethod::Command(command) => {
                 format!("[{table}]\n{}{common}", command.to_toml("command"))
             }
             FenceMethod::Agent(agent) => format!("[{table}]\n{common}{}", agent.to_toml(table)),
+            FenceMethod::CephFs(cephfs) => format!("[{table}]\n{common}{}", cephfs.to_toml(table)),
         }
     }
 }
@@ -92,9 +102,36 @@ pub struct FenceSettings {
     pub apart: BTreeMap<VolumeId, VolumeFence>,
     /// Resets this host when the node has lost its lease. Other nodes rely on it where no method brings a proof.
     pub watchdog: Option<WatchdogSettings>,
+    /// The commands that give this host its storage back. The key `None` stands for `[fence]`.
+    pub unfence_commands: BTreeMap<Option<VolumeId>, FenceCommand>,
+    /// `None`: the default. See [`FenceSettings::max_rejoin_delay`].
+    pub rejoin_delay_limit: Option<Duration>,
 }
 
 impl FenceSettings {
+    /// The settings of the built-in fence, if that is the volume's method.
+    pub fn cephfs(&self, volume: VolumeId) -> Option<&CephFsFence> {
+        match self.apart.get(&volume).map(|own| &own.method).or(self.method.as_ref())? {
+            FenceMethod::CephFs(cephfs) => Some(cephfs),
+            FenceMethod::Command(_) | FenceMethod::Agent(_) => None,
+        }
+    }
+
+    /// The command that undoes the volume's fence command for this host.
+    pub fn unfence_command(&self, volume: VolumeId) -> Option<&FenceCommand> {
+        self.unfence_commands.get(&self.apart.contains_key(&volume).then_some(volume))
+    }
+
+    /// The longest time for which a node that is fenced repeatedly waits before it gets its storage back.
+    pub fn max_rejoin_delay(&self) -> Duration {
+        self.rejoin_delay_limit.unwrap_or(REJOIN_DELAY_DEFAULT)
+    }
+
+    fn unfence_to_toml(&self, volume: Option<VolumeId>) -> String {
+        let command = self.unfence_commands.get(&volume);
+        command.map(|command| command.to_toml("unfence_command")).unwrap_or_default()
+    }
+
     /// True if only the fence method can prove that a node has no access to the volume any more.
     pub fn demands_command(&self, volume: VolumeId) -> bool {
         let used = self.apart.get(&volume).map_or(self.used, |own| own.used);
@@ -104,7 +141,9 @@ impl FenceSettings {
     /// Reads the section `[fence]`. Missing settings have their default.
     pub(super) fn read(section: &Section<'_>) -> Option<FenceSettings> {
         let watchdog = WatchdogSettings::read(section);
-        let SectionContent { method, used } = read(section)?;
+        let seconds =
+            section.optional("max_rejoin_delay_seconds", |it| it.number(REJOIN_DELAY_SECONDS));
+        let SectionContent { method, used, unfence } = read(section)?;
         if method.is_none() {
             let needs = "there is no command that it could be about: add command = \
                          [\"/usr/local/sbin/cut-off\"], or leave it out";
@@ -116,12 +155,19 @@ impl FenceSettings {
             }
         }
         let used = used.unwrap_or_default();
-        Some(FenceSettings { method, used, apart: BTreeMap::new(), watchdog })
+        Some(FenceSettings {
+            method,
+            used,
+            apart: BTreeMap::new(),
+            watchdog,
+            unfence_commands: unfence.map(|command| (None, command)).into_iter().collect(),
+            rejoin_delay_limit: seconds.map(Duration::from_secs),
+        })
     }
 
     /// Reads the section `[volume.fence]` of a volume. If `use` is missing, that of `[fence]` applies.
     pub(super) fn read_volume(&mut self, volume: VolumeId, section: &Section<'_>) {
-        let Some(SectionContent { method, used }) = read(section) else { return };
+        let Some(SectionContent { method, used, unfence }) = read(section) else { return };
         let Some(method) = method else {
             return section.wrong(
                 "command",
@@ -129,23 +175,28 @@ impl FenceSettings {
                  [\"/usr/local/sbin/cut-off\"], or leave the section out",
             );
         };
+        self.unfence_commands.extend(unfence.map(|command| (Some(volume), command)));
         self.apart.insert(volume, VolumeFence { method, used: used.unwrap_or(self.used) });
     }
 
     /// The section `[fence]`. Empty if there is neither a method nor a watchdog.
     pub(super) fn to_toml(&self) -> String {
         let watchdog = self.watchdog.as_ref().map(WatchdogSettings::to_toml).unwrap_or_default();
+        let mut further = self.unfence_to_toml(None);
+        if let Some(limit) = self.rejoin_delay_limit {
+            further += &format!("max_rejoin_delay_seconds = {}\n", limit.as_secs());
+        }
         match &self.method {
-            Some(method) => format!("\n{}{watchdog}", method.to_toml("fence", self.used)),
-            None if watchdog.is_empty() => String::new(),
-            None => format!("\n[fence]\n{}{watchdog}", self.used.to_toml()),
+            Some(method) => format!("\n{}{watchdog}", method.to_toml("fence", self.used, &further)),
+            None if watchdog.is_empty() && further.is_empty() => String::new(),
+            None => format!("\n[fence]\n{}{further}{watchdog}", self.used.to_toml()),
         }
     }
 
     /// The section `[volume.fence]` of a volume. Empty if the volume has none.
     pub(super) fn volume_to_toml(&self, volume: VolumeId) -> String {
         let Some(own) = self.apart.get(&volume) else { return String::new() };
-        own.method.to_toml("volume.fence", own.used)
+        own.method.to_toml("volume.fence", own.used, &self.unfence_to_toml(Some(volume)))
     }
 }
 
@@ -153,6 +204,7 @@ impl FenceSettings {
 struct SectionContent {
     method: Option<FenceMethod>,
     used: Option<FenceUse>,
+    unfence: Option<FenceCommand>,
 }
 
 /// Reads one section. `None` if something is wrong, which is recorded.
@@ -177,11 +229,26 @@ fn read(section: &Section<'_>) -> Option<SectionContent> {
     for key in selected.iter().skip(1) {
         section.wrong(key, &format!("\"{}\" is set, too: keep one fence method", selected[0]));
     }
+    let unfence = FenceCommand::read(section, "unfence_command", timeout);
+    if unfence.is_some() && section.absent("command") {
+        section.wrong(
+            "unfence_command",
+            "it undoes a fence command, and this section has none: leave it out",
+        );
+    }
+    let is_cephfs = matches!(method, Some(FenceMethod::CephFs(_)));
+    if is_cephfs && used == Some(FenceUse::Process) {
+        section.wrong(
+            "use",
+            "a mount of CephFS can write after a process has ended: leave the setting out",
+        );
+    }
     section.finish();
     let is_valid = selected.len() == usize::from(method.is_some())
         && (seconds.is_some() || section.absent("timeout_seconds"))
         && (used.is_some() || section.absent("use"));
-    is_valid.then_some(SectionContent { method, used })
+    let used = if is_cephfs { Some(FenceUse::Command) } else { used };
+    is_valid.then_some(SectionContent { method, used, unfence })
 }
 
 #[cfg(test)]

@@ -3,7 +3,11 @@
 #[cfg(not(madsim))]
 mod agent;
 #[cfg(not(madsim))]
+mod cephfs;
+#[cfg(not(madsim))]
 mod command;
+#[cfg(not(madsim))]
+mod cycle;
 #[cfg(not(madsim))]
 mod history;
 #[cfg(not(madsim))]
@@ -21,6 +25,12 @@ pub(crate) use crate::host::process::{Process, Signal};
 #[cfg(not(madsim))]
 pub use crate::host::process::{boot_id, machine_id, process_start};
 #[cfg(not(madsim))]
+pub use cephfs::fence_trial_client;
+#[cfg(not(madsim))]
+pub use command::unfence;
+#[cfg(not(madsim))]
+pub use cycle::FenceCycle;
+#[cfg(not(madsim))]
 pub use history::{
     CommandProof, FENCE_TROUBLE, FenceFailure, FenceLog, FenceMeans, FenceRecord, ProcessEnd,
 };
@@ -31,6 +41,6 @@ pub use node_fencer::NodeFencer;
 #[cfg(not(madsim))]
 pub use same_host::SameHostFencer;
 #[cfg(not(madsim))]
-pub use watchdog::{LAST_WORDS, start_watchdog};
+pub use watchdog::{LAST_WORDS, end_process, start_watchdog};
 #[cfg(not(madsim))]
 pub use watchdog_device::WatchdogFeeder;

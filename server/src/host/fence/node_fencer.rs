@@ -1,6 +1,7 @@
 //! The fencer of one node. It uses the fencer of its host, the configured methods, or one after the other.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +11,13 @@ use holdfast_cluster::ports::{Clock, FenceError, Fencer};
 use holdfast_proto::types::VolumeId;
 use tokio::time::{Instant, sleep};
 
+use super::cephfs::CephFsFencer;
 use super::history::FenceLog;
 use super::method::{self, FenceContext, MethodFencer};
 use super::same_host::SameHostFencer;
 use super::watchdog_device::{self, WatchdogFencer};
-use crate::config::{FenceSettings, FenceUse, WatchdogSettings};
+use crate::config::{FenceCommand, FenceSettings, FenceUse, WatchdogSettings};
+use crate::host::mounts::MountTable;
 
 /// How often the fence methods are checked while they work.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,6 +34,8 @@ pub struct NodeFencer {
     volumes: BTreeSet<VolumeId>,
     watchdog: WatchdogFencer,
     own_watchdog: Option<WatchdogSettings>,
+    /// The path of each volume that has such a command.
+    unfence_commands: BTreeMap<PathBuf, FenceCommand>,
     clock: Arc<dyn Clock>,
     log: Arc<FenceLog>,
 }
@@ -41,15 +46,25 @@ struct Way {
     used: FenceUse,
 }
 
+impl Way {
+    fn cephfs(&self) -> Option<Arc<CephFsFencer>> {
+        self.method.clone()?.as_cephfs()
+    }
+}
+
 impl NodeFencer {
-    /// Creates the fencer of a node that has these volumes. Without a method, it can fence only nodes of this host.
-    pub fn new(
-        settings: &FenceSettings,
-        volumes: BTreeSet<VolumeId>,
-        context: FenceContext,
-    ) -> NodeFencer {
-        let build =
-            |method, volume| method::build(method, FenceContext { volume, ..context.clone() });
+    /// Creates the fencer for all volumes of the context. Without a method, it can fence only nodes of this host.
+    pub fn new(settings: &FenceSettings, context: FenceContext) -> NodeFencer {
+        let build = |method, volume: Option<VolumeId>| {
+            let mut volumes = context.volumes.clone();
+            volumes.retain(|id, _| settings.apart.contains_key(id).then_some(*id) == volume);
+            method::build(method, FenceContext { volume, volumes, ..context.clone() })
+        };
+        let volumes = context.volumes.keys().copied().collect();
+        let unfenced = context.volumes.iter();
+        let unfenced = unfenced
+            .filter_map(|(id, path)| Some((path.clone(), settings.unfence_command(*id)?.clone())));
+        let unfence_commands = unfenced.collect();
         let method = settings.method.as_ref().map(|method| build(method, None));
         let common = Way { method, used: settings.used };
         let apart = settings.apart.iter().map(|(volume, own)| {
@@ -60,7 +75,22 @@ impl NodeFencer {
         let own_watchdog = settings.watchdog.clone();
         let FenceContext { process, clock, log, .. } = context;
         let same_host = SameHostFencer::new(process.boot_id, clock.clone(), log.clone());
-        NodeFencer { same_host, common, apart, volumes, watchdog, own_watchdog, clock, log }
+        NodeFencer {
+            same_host,
+            common,
+            apart,
+            volumes,
+            watchdog,
+            own_watchdog,
+            unfence_commands,
+            clock,
+            log,
+        }
+    }
+
+    /// The built-in fence, if that is the volume's method.
+    pub(super) fn cephfs(&self, volume: VolumeId) -> Option<Arc<CephFsFencer>> {
+        self.apart.get(&volume).unwrap_or(&self.common).cephfs()
     }
 
     /// Why methods could not fence a node now, with the remedies. Empty if all of them could.
@@ -73,6 +103,11 @@ impl NodeFencer {
             {
                 problems.push(prefix + &problem);
             }
+        }
+        for (path, command) in &self.unfence_commands {
+            problems.extend(
+                command.check_program_for_root().and_then(|()| MountTable::check_fstab(path)).err(),
+            );
         }
         problems
             .extend(self.own_watchdog.as_ref().and_then(|own| watchdog_device::check(own).err()));
@@ -104,6 +139,12 @@ impl NodeFencer {
         way: &Way,
     ) -> Result<FenceProof, FenceError> {
         if self.same_host.has_rebooted_since(identity) {
+            // The old client's session would keep other clients waiting for a minute.
+            if let Some(cephfs) = way.cephfs()
+                && let Err(error) = cephfs.fence(life, identity).await
+            {
+                tracing::warn!(%error, "cannot evict the client of the host's earlier boot");
+            }
             let proof = self.same_host.fence(life, identity).await?;
             // For such an incarnation, the log accepts only the proof of a command. A reboot proves
             // as much. The command would cut off, or switch off, the host that has come back.
@@ -166,6 +207,11 @@ impl Fencer for NodeFencer {
 
     fn has_rebooted_since(&self, identity: &NodeIdentity) -> bool {
         self.same_host.has_rebooted_since(identity)
+    }
+
+    fn spares_successor(&self, identity: &NodeIdentity) -> bool {
+        !identity.storage_clients.is_empty()
+            && self.volumes.iter().all(|volume| self.cephfs(*volume).is_some())
     }
 
     fn may_leave_running(&self, identity: &NodeIdentity, volumes: &[VolumeId]) -> bool {

@@ -12,7 +12,7 @@ use holdfast_cluster::handle::NodeLease;
 use holdfast_cluster::raft::{NODE_LEASE_DRAIN, NODE_LEASE_TIMED};
 
 #[cfg(not(madsim))]
-pub use thread::{LAST_WORDS, start_watchdog};
+pub use thread::{LAST_WORDS, end_process, start_watchdog};
 
 /// How long storage operations may continue after the node's lease has ended.
 pub const DRAIN_WAIT: Duration = NODE_LEASE_DRAIN;
@@ -66,7 +66,13 @@ mod thread {
 
     /// Ends this process without a core dump. Clients wait until the process is gone. A dump of its
     /// memory would take time and contain keys.
-    fn end_now() -> ! {
+    #[allow(clippy::disallowed_methods, reason = "it must not depend on the runtime")]
+    pub fn end_process(reason: String) -> ! {
+        // The message is logged by another thread, so that a blocked log does not delay the end.
+        let last_words = move || tracing::error!(%reason, "{LAST_WORDS}");
+        if std::thread::Builder::new().spawn(last_words).is_ok() {
+            std::thread::sleep(LOOK_EVERY);
+        }
         let killed = kill_process(getpid(), Signal::KILL);
         // The kernel ends this thread, too, before the call returns.
         tracing::error!(?killed, "this process outlived SIGKILL");
@@ -87,12 +93,7 @@ mod thread {
             loop {
                 let operations = in_flight.load(Ordering::Acquire);
                 if let Some(doom) = look(&lease, operations, clock.boot()) {
-                    // The message is logged by another thread, so that a blocked log does not delay the end.
-                    let last_words = move || tracing::error!(reason = %doom, "{LAST_WORDS}");
-                    if std::thread::Builder::new().spawn(last_words).is_ok() {
-                        std::thread::sleep(LOOK_EVERY);
-                    }
-                    end_now();
+                    end_process(doom.to_string());
                 }
                 std::thread::sleep(if operations == 0 { IDLE_LOOK_EVERY } else { LOOK_EVERY });
             }

@@ -4,15 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use holdfast_proto::types::{Guid, Incarnation};
+use holdfast_proto::types::Incarnation;
 use rustix::fs::{Mode, chmod};
 use tempfile::TempDir;
 
 use super::metadata::AgentMetadata;
 use super::*;
 use crate::config::AgentParameters;
-use crate::host::clock::HostClock;
-use crate::host::folder::LifeStamp;
 
 const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
 const SECRET: &str = "hunter2's";
@@ -75,15 +73,8 @@ impl TestSite {
     }
 
     fn fencer(&self) -> AgentFencer {
-        let context = FenceContext {
-            own: NodeId(1),
-            own_address: IpAddr::from([192, 0, 2, 1]),
-            process: LifeStamp::of_this_process().unwrap(),
-            cluster: Guid::ZERO,
-            volume: None,
-            clock: Arc::new(HostClock),
-            log: Arc::default(),
-        };
+        let context =
+            FenceContext { own_address: IpAddr::from([192, 0, 2, 1]), ..FenceContext::for_tests() };
         let pause = Duration::ZERO;
         let delays =
             PowerOnDelays { after_proof: pause, after_failure: pause, between_attempts: pause };

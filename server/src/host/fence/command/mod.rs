@@ -11,6 +11,7 @@
 pub(super) mod run;
 #[cfg(test)]
 mod tests;
+mod unfence;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use super::history::{CommandProof, FenceMeans, FenceRecord};
 use super::method::{FenceContext, MethodFencer};
 use crate::config::FenceCommand;
 use run::{CommandEnd, run};
+pub use unfence::unfence;
 
 /// Runs the site's fence command.
 pub struct CommandFencer {

@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use holdfast_cluster::command::FenceProof;
 use holdfast_cluster::ports::Fencer;
-use holdfast_proto::types::{Guid, Incarnation, NodeId, VolumeId};
+use holdfast_proto::types::{Incarnation, NodeId, VolumeId};
 
 use super::run::OUTPUT_MAX;
 use super::*;
 use crate::config::{FenceMethod, FenceSettings, FenceUse, VolumeFence};
-use crate::host::clock::HostClock;
 use crate::host::fence::{FenceFailure, FenceLog, NodeFencer, boot_id, machine_id, process_start};
-use crate::host::folder::LifeStamp;
 use tempfile::TempDir;
 
 const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
@@ -27,20 +25,8 @@ fn script(text: &str, file: &Path) -> FenceCommand {
     }
 }
 
-fn context() -> FenceContext {
-    FenceContext {
-        own: NodeId(1),
-        own_address: [127, 0, 0, 1].into(),
-        process: LifeStamp::of_this_process().unwrap(),
-        cluster: Guid([5; 16]),
-        volume: None,
-        clock: Arc::new(HostClock),
-        log: Arc::default(),
-    }
-}
-
 fn fencer_of(command: FenceCommand) -> (CommandFencer, Arc<FenceLog>) {
-    let context = context();
+    let context = FenceContext::for_tests();
     let log = Arc::clone(&context.log);
     (CommandFencer::new(command, context), log)
 }
@@ -197,9 +183,9 @@ fn chosen(used: FenceUse, command: Option<FenceCommand>) -> (NodeFencer, Arc<Fen
 
 /// The fencer of a node with the volumes 1 to 3.
 fn node_fencer(settings: &FenceSettings) -> (NodeFencer, Arc<FenceLog>) {
-    let context = context();
+    let context = FenceContext::for_tests();
     let log = Arc::clone(&context.log);
-    (NodeFencer::new(settings, [1, 2, 3].map(VolumeId).into(), context), log)
+    (NodeFencer::new(settings, context), log)
 }
 
 #[tokio::test]

@@ -1,20 +1,17 @@
 //! The feeder with a fake timer, and the fencer. `tests/lab/watchdog_device.py` tests a real device.
 
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 
 use holdfast_cluster::command::FenceProof;
 use holdfast_cluster::ports::Fencer;
-use holdfast_proto::types::{Guid, Incarnation, NodeId};
+use holdfast_proto::types::{Incarnation, NodeId};
 
 use super::feeder::WatchdogTimer;
 use super::*;
 use crate::config::FenceSettings;
-use crate::host::clock::HostClock;
 use crate::host::fence::NodeFencer;
-use crate::host::folder::LifeStamp;
 
 const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
 
@@ -51,20 +48,8 @@ fn the_device_is_fed_only_under_the_lease_and_disarmed_only_on_request() {
     assert_eq!(timer_events(&[true], drop), ["feed"]);
 }
 
-fn context() -> FenceContext {
-    FenceContext {
-        own: NodeId(1),
-        own_address: IpAddr::from([192, 0, 2, 1]),
-        process: LifeStamp::of_this_process().unwrap(),
-        cluster: Guid::ZERO,
-        volume: None,
-        clock: Arc::new(HostClock),
-        log: Arc::default(),
-    }
-}
-
 fn fencer_without_method(context: &FenceContext) -> NodeFencer {
-    NodeFencer::new(&FenceSettings::default(), Default::default(), context.clone())
+    NodeFencer::new(&FenceSettings::default(), context.clone())
 }
 
 fn identity() -> NodeIdentity {
@@ -78,7 +63,7 @@ fn identity() -> NodeIdentity {
 
 #[tokio::test]
 async fn a_node_with_a_watchdog_device_is_fenced_after_three_timeouts() {
-    let context = context();
+    let context = FenceContext::for_tests();
     let fencer = fencer_without_method(&context);
     assert!(fencer.may_leave_running(&identity(), &[]), "the log must revoke the lease first");
     let begun = Instant::now();
@@ -90,7 +75,7 @@ async fn a_node_with_a_watchdog_device_is_fenced_after_three_timeouts() {
 
 #[tokio::test]
 async fn waiting_proves_nothing_without_a_device_or_about_this_node_or_host() {
-    let context = context();
+    let context = FenceContext::for_tests();
     let fencer = fencer_without_method(&context);
     let without_device = NodeIdentity { watchdog_seconds: 0, ..identity() };
     assert!(fencer.fence(LIFE, &without_device, &[]).await.is_err());

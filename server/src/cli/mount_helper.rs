@@ -1,0 +1,103 @@
+//! `holdfast mount-helper`: mounts a volume anew when the node of this host asks for it. The only part of Holdfast that
+//! needs root.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use futures::future::join_all;
+use holdfast_proto::types::VolumeId;
+use tokio::time::sleep;
+
+use super::node_selector::{ConfigFile, done};
+use super::serve::log_to_stderr;
+use super::{CommandResult, block_on};
+use crate::config::NodeConfig;
+use crate::host::fence::unfence;
+use crate::host::mounts::{self, MountTable, RemountRequest, Unmount};
+
+pub const LONG_ABOUT: &str = "Mount volumes anew after this host was fenced.\n\n\
+    Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
+    [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
+    When the node asks for it, the helper unmounts the volume by force, runs the unfence_command if there is one, and \
+    mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
+    yet written through the old mount is lost.";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a step has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+#[derive(Args)]
+pub struct MountHelperArguments {
+    #[command(flatten)]
+    config: ConfigFile,
+}
+
+pub fn run(arguments: &MountHelperArguments) -> CommandResult {
+    let file = arguments.config.path()?;
+    let config = NodeConfig::load(&file)?;
+    let volumes: Vec<VolumeId> =
+        config.volumes.keys().copied().filter(|id| is_served(&config, *id)).collect();
+    if volumes.is_empty() {
+        return done(format_args!(
+            "no volume has [fence.cephfs] or an unfence_command: nothing to do"
+        ));
+    }
+    if !rustix::process::geteuid().is_root() {
+        return Err("only root can mount: run the mount helper as root".into());
+    }
+    log_to_stderr();
+    block_on(async {
+        join_all(volumes.iter().map(|volume| serve_requests(&file, &config.folder, *volume))).await;
+        Ok(())
+    })
+}
+
+fn is_served(config: &NodeConfig, volume: VolumeId) -> bool {
+    config.fence.cephfs(volume).is_some() || config.fence.unfence_command(volume).is_some()
+}
+
+/// Never returns.
+async fn serve_requests(file: &Path, data_directory: &Path, volume: VolumeId) {
+    let request = RemountRequest::new(data_directory, volume);
+    loop {
+        match serve_request(file, &request, volume).await {
+            Ok(()) => sleep(POLL_INTERVAL).await,
+            Err(why) => {
+                tracing::error!("volume {} is not mounted anew yet: {why}", volume.0);
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn serve_request(
+    file: &Path,
+    request: &RemountRequest,
+    volume: VolumeId,
+) -> Result<(), String> {
+    if !request.begin()? {
+        return Ok(());
+    }
+    // An administrator may have corrected the file since the last attempt.
+    let config = NodeConfig::load(file).map_err(|error| error.to_string())?;
+    if let Some(path) = config.volumes.get(&volume).filter(|_| is_served(&config, volume)) {
+        remount(&config, volume, path).await?;
+    }
+    request.finish()
+}
+
+async fn remount(config: &NodeConfig, volume: VolumeId, path: &Path) -> Result<(), String> {
+    MountTable::check_fstab(path)?;
+    tracing::info!(path = %path.display(), "mounting volume {} anew", volume.0);
+    match config.fence.unfence_command(volume) {
+        None => mounts::unmount(path, Unmount::Detach).await?,
+        Some(command) => {
+            mounts::unmount(path, Unmount::Completely).await?;
+            unfence(command, config, volume).await?;
+        }
+    }
+    mounts::mount(path).await?;
+    tracing::info!("volume {} is mounted", volume.0);
+    Ok(())
+}

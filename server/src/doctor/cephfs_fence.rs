@@ -1,0 +1,34 @@
+//! Tests the built-in fence for CephFS with a trial client, before a node depends on it.
+
+use super::Finding;
+use super::finding::millis;
+use crate::config::NodeConfig;
+use crate::host::fence::{FenceContext, fence_trial_client};
+
+/// One finding for each volume that has this fence.
+pub async fn examine(config: &NodeConfig) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (volume, path) in &config.volumes {
+        let Some(fence) = config.fence.cephfs(*volume) else { continue };
+        let trial = async {
+            let context = FenceContext::for_checks(config).map_err(|error| error.to_string())?;
+            let volumes = [(*volume, path.clone())].into();
+            fence_trial_client(fence, FenceContext { volumes, ..context }, *volume, path).await
+        };
+        let check = format!("volume {}: fence", volume.0);
+        findings.push(match trial.await {
+            Ok(took) => Finding::ok(
+                check,
+                format!(
+                    "a trial client was evicted in {}, and its next write failed",
+                    millis(took)
+                ),
+            ),
+            Err(why) => Finding::ok(check, "no eviction was proved").fail(
+                why,
+                "until this passes, the files of a lost node may stay locked: see docs/cephfs.md",
+            ),
+        });
+    }
+    findings
+}

@@ -1,0 +1,176 @@
+//! The connection to Ceph: a port for the eviction protocol, and its implementation with Ceph's libraries.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_cephfs::{CephError, ClientSettings, MetadataClient, RadosClient};
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use super::threads::BlockingCalls;
+use crate::config::CephFsFence;
+
+/// The capabilities that the Ceph user needs, as arguments of `ceph auth caps`.
+const CAPABILITIES: &str = "mon 'allow r, allow command \"osd blocklist\" with blocklistop=add' \
+                            mds 'allow *' osd 'allow rw namespace=holdfast-fence'";
+
+/// Why a request to Ceph failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct RequestError {
+    pub kind: ErrorKind,
+    /// The cause, and the remedy if one is known.
+    pub message: String,
+}
+
+impl From<RequestError> for String {
+    fn from(error: RequestError) -> String {
+        error.message
+    }
+}
+
+/// The requests that fencing sends to a Ceph cluster. Any of them may wait without end.
+#[async_trait]
+pub(super) trait CephCluster: Send + Sync {
+    /// Returns the output of a command of the monitors.
+    async fn monitor_command(&self, command: Value) -> Result<String, RequestError>;
+    /// Returns the output of a command of the metadata server with that global id.
+    async fn server_command(&self, server: u64, command: Value) -> Result<String, RequestError>;
+    /// Returns when the placement group of each object has answered with the newest OSD map, or a later one.
+    async fn reach_objects(&self, pool: i64, names: Vec<String>) -> Result<(), RequestError>;
+    /// The value that `ceph.conf` and the monitors give an option of clients.
+    async fn client_option(&self, name: &'static str) -> Result<String, RequestError>;
+}
+
+/// Stays connected between requests, so that a fence does not wait for authentication.
+pub(super) struct LibraryConnection {
+    settings: ClientSettings,
+    clients: Mutex<Option<Arc<Clients>>>,
+    calls: BlockingCalls,
+    /// Apart from the others, so that metadata servers which hang do not keep a client off the blocklist.
+    server_calls: BlockingCalls,
+}
+
+struct Clients {
+    rados: RadosClient,
+    metadata: MetadataClient,
+}
+
+impl LibraryConnection {
+    /// Connects with the first request.
+    pub fn new(fence: &CephFsFence) -> LibraryConnection {
+        LibraryConnection {
+            settings: client_settings(fence),
+            clients: Mutex::default(),
+            calls: BlockingCalls::default(),
+            server_calls: BlockingCalls::default(),
+        }
+    }
+
+    async fn clients(&self) -> Result<Arc<Clients>, RequestError> {
+        let mut clients = self.clients.lock().await;
+        if let Some(clients) = &*clients {
+            return Ok(clients.clone());
+        }
+        let settings = self.settings.clone();
+        let connected = self.calls.run(move || connect(&settings)).await.map_err(other)?;
+        Ok(clients.insert(Arc::new(connected.map_err(other)?)).clone())
+    }
+
+    async fn request<T: Send + 'static>(
+        &self,
+        calls: &BlockingCalls,
+        what: String,
+        call: impl FnOnce(&Clients) -> Result<T, CephError> + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let clients = self.clients().await?;
+        let error = match calls.run(move || call(&clients)).await.map_err(other)? {
+            Ok(output) => return Ok(output),
+            Err(error) => error,
+        };
+        let mut message = format!("{what}: {error}");
+        if error.kind() == ErrorKind::PermissionDenied {
+            // A session keeps the capabilities that its user had when it began.
+            *self.clients.lock().await = None;
+            let user = &self.settings.user;
+            message += &format!(
+                ". Give the Ceph user its rights: ceph auth caps client.{user} {CAPABILITIES}"
+            );
+        }
+        Err(RequestError { kind: error.kind(), message })
+    }
+}
+
+#[async_trait]
+impl CephCluster for LibraryConnection {
+    async fn monitor_command(&self, command: Value) -> Result<String, RequestError> {
+        let what = format!("Ceph's monitors, {}", command["prefix"]);
+        let call = move |clients: &Clients| clients.rados.monitor_command(&command.to_string());
+        self.request(&self.calls, what, call).await
+    }
+
+    async fn server_command(&self, server: u64, command: Value) -> Result<String, RequestError> {
+        let what = format!("metadata server {server}, {}", command["prefix"]);
+        let call =
+            move |clients: &Clients| clients.metadata.server_command(server, &command.to_string());
+        self.request(&self.server_calls, what, call).await
+    }
+
+    async fn reach_objects(&self, pool: i64, names: Vec<String>) -> Result<(), RequestError> {
+        let call = move |clients: &Clients| {
+            clients.rados.wait_for_latest_osd_map()?;
+            clients.rados.stat_objects(pool, super::NAMESPACE, &names)
+        };
+        self.request(&self.calls, format!("the OSDs of pool {pool}"), call).await
+    }
+
+    async fn client_option(&self, name: &'static str) -> Result<String, RequestError> {
+        let call = move |clients: &Clients| clients.metadata.option(name);
+        self.request(&self.calls, format!("Ceph's option {name}"), call).await
+    }
+}
+
+pub(super) fn client_settings(fence: &CephFsFence) -> ClientSettings {
+    ClientSettings {
+        config: fence.config.clone(),
+        user: fence.user.clone(),
+        keyring: fence.keyring.clone(),
+        timeout: fence.timeout,
+    }
+}
+
+fn connect(settings: &ClientSettings) -> Result<Clients, String> {
+    // The libraries report a file that they cannot read by an error number alone.
+    for (key, path) in [("config", &settings.config), ("keyring", &settings.keyring)] {
+        File::open(path).map_err(|error| {
+            format!(
+                "{}: {error}. Let the node's user read this file, or correct fence.cephfs.{key}",
+                path.display()
+            )
+        })?;
+    }
+    let explain = |error| explain_connect_error(settings, &error);
+    let rados = RadosClient::connect(settings).map_err(explain)?;
+    Ok(Clients { rados, metadata: MetadataClient::connect(settings).map_err(explain)? })
+}
+
+fn explain_connect_error(settings: &ClientSettings, error: &CephError) -> String {
+    let user = &settings.user;
+    let config = settings.config.display();
+    let keyring = settings.keyring.display();
+    let remedy = match (error, error.kind()) {
+        (CephError::Library(_), _) => {
+            return format!("{error}. Install Ceph's libraries: apt install libcephfs2 librados2");
+        }
+        (_, ErrorKind::TimedOut) => format!("Check mon_host in {config}, and the network"),
+        _ => format!(
+            "Check {config}, and that {keyring} has the key of \"ceph auth get client.{user}\""
+        ),
+    };
+    format!("cannot connect to Ceph as client.{user}: {error}. {remedy}")
+}
+
+fn other(message: String) -> RequestError {
+    RequestError { kind: ErrorKind::Other, message }
+}

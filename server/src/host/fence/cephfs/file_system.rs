@@ -1,0 +1,311 @@
+//! One CephFS file system, as its administrator sees it: the sessions of clients, and their eviction.
+//!
+//! A client is evicted when three things hold, each of which is read back from Ceph:
+//!
+//! 1. Its address is on the blocklist. The address contains a nonce, which no other mount of the host has.
+//! 2. Every placement group of the data pools has an OSD map with that entry. Ceph's own epoch barrier reaches another
+//!    client only with its next capability message, and one that already shares a file may get none.
+//! 3. Every rank of the file system has such a map, and has closed the client's session.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use holdfast_cluster::command::StorageClient;
+use holdfast_proto::types::VolumeId;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::NAMESPACE;
+use super::connection::CephCluster;
+use super::placement::{RJENKINS, names_for_all_groups};
+
+/// The first and the longest pause before a metadata server is asked again for a session that it still has.
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+/// Four times the number that Ceph allows by default. Bounds the search for object names.
+const PLACEMENT_GROUPS_MAX: u32 = 1 << 18;
+
+pub(super) struct FileSystem {
+    pub cluster: Arc<dyn CephCluster>,
+    pub name: String,
+}
+
+/// A client's session with a metadata server.
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Session {
+    id: u64,
+    state: String,
+    /// Name and address of the client: `client.4174 v1:192.0.2.1:0/2396875680`.
+    inst: String,
+    #[serde(default)]
+    client_metadata: Value,
+}
+
+impl Session {
+    /// The directory of the file system that the client has mounted.
+    pub fn root(&self) -> &str {
+        self.client_metadata["root"].as_str().unwrap_or("/")
+    }
+
+    fn address(&self) -> Result<String, String> {
+        let address =
+            without_protocol(self.inst.split_once(' ').map_or("", |(_, address)| address));
+        match names_one_instance(address) {
+            true => Ok(address.to_owned()),
+            false => {
+                Err(format!("the address of \"{}\" does not tell it from other clients", self.inst))
+            }
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct FileSystemReply {
+    mdsmap: ServerMap,
+}
+
+#[derive(Deserialize)]
+struct ServerMap {
+    #[serde(rename = "in")]
+    ranks: Vec<i64>,
+    info: BTreeMap<String, Server>,
+    data_pools: Vec<i64>,
+}
+
+#[derive(Deserialize)]
+struct Server {
+    gid: u64,
+    rank: i64,
+    state: String,
+}
+
+#[derive(Deserialize)]
+struct ServerStatus {
+    osdmap_epoch: u64,
+}
+
+#[derive(Deserialize)]
+struct OsdStatus {
+    epoch: u64,
+}
+
+#[derive(Deserialize)]
+struct MonitorMap {
+    fsid: String,
+}
+
+#[derive(Deserialize)]
+struct Pool {
+    #[serde(alias = "pool")]
+    pool_id: i64,
+    pg_num: u32,
+    object_hash: u32,
+}
+
+#[derive(Deserialize)]
+struct BlocklistEntry {
+    addr: String,
+    until: String,
+}
+
+impl FileSystem {
+    /// The id of the Ceph cluster.
+    pub async fn cluster_id(&self) -> Result<String, String> {
+        let map: MonitorMap = self.ask_monitors(json!({"prefix": "fsid"})).await?;
+        Ok(map.fsid)
+    }
+
+    /// The value of [`StorageClient::file_system`] for clients of this file system.
+    async fn full_name(&self) -> Result<String, String> {
+        Ok(format!("{}/{}", self.cluster_id().await?, self.name))
+    }
+
+    /// The open session of a client, if it has one with any rank.
+    pub async fn session(&self, id: u64) -> Result<Option<Session>, String> {
+        for server in active_servers(&self.server_map().await?)? {
+            let session = self.session_at(server, id).await?;
+            if let Some(session) =
+                session.filter(|it| matches!(it.state.as_str(), "open" | "stale"))
+            {
+                return Ok(Some(session));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What another node needs to evict the client, even after its session is gone.
+    pub async fn describe(
+        &self,
+        volume: VolumeId,
+        session: &Session,
+    ) -> Result<StorageClient, String> {
+        let file_system = self.full_name().await?;
+        Ok(StorageClient { volume, file_system, id: session.id, address: session.address()? })
+    }
+
+    /// Evicts a client. Returns when its blocklist entry ends, in RFC 3339. That is earlier than after `lifetime` if the
+    /// entry existed before: Ceph does not extend one.
+    pub async fn evict(
+        &self,
+        client: &StorageClient,
+        lifetime: Duration,
+    ) -> Result<String, String> {
+        let own = self.full_name().await?;
+        if client.file_system != own {
+            return Err(format!(
+                "the node has mounted {}, and this node's fence is for {own}. Give all nodes the same [fence.cephfs]",
+                client.file_system
+            ));
+        }
+        if !names_one_instance(&client.address) {
+            return Err(format!("\"{}\" is not the address of one client", client.address));
+        }
+        // Each addition makes a new OSD map, even if it changes nothing.
+        if self.blocklisted_until(&client.address).await?.is_none() {
+            self.cluster.monitor_command(blocklist_command(&client.address, lifetime)).await?;
+        }
+        let until = self.blocklisted_until(&client.address).await?;
+        let until = until.ok_or_else(|| format!("{} is not on the blocklist", client.address))?;
+        let OsdStatus { epoch } = self.ask_monitors(json!({"prefix": "osd stat"})).await?;
+        let map = self.server_map().await?;
+        let servers = active_servers(&map)?;
+        let closed = servers.iter().map(|server| self.await_closed(*server, client.id, epoch));
+        futures::try_join!(self.reach_placement_groups(&map), try_join_all(closed))?;
+        Ok(until)
+    }
+
+    /// Sends every kind of request that an eviction sends, without changing anything.
+    pub async fn check_rights(&self) -> Result<(), String> {
+        let map = self.server_map().await?;
+        // The monitors check the rights before they parse the address.
+        match self.cluster.monitor_command(blocklist_command("no-address", Duration::ZERO)).await {
+            Err(error) if error.kind != ErrorKind::InvalidInput => return Err(error.into()),
+            Ok(_) | Err(_) => {}
+        }
+        for server in active_servers(&map)? {
+            self.session_at(server, 1).await?;
+        }
+        for pool in self.data_pools(&map).await? {
+            self.cluster.reach_objects(pool.pool_id, names_for_all_groups(NAMESPACE, 1)).await?;
+        }
+        Ok(())
+    }
+
+    async fn await_closed(&self, server: u64, client: u64, epoch: u64) -> Result<(), String> {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            // The map comes first: without it, the server would let the client open another session.
+            let status: ServerStatus = self.ask_server(server, json!({"prefix": "status"})).await?;
+            let session = self.session_at(server, client).await?;
+            if status.osdmap_epoch >= epoch && session.is_none_or(|it| it.state == "closed") {
+                return Ok(());
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    async fn reach_placement_groups(&self, map: &ServerMap) -> Result<(), String> {
+        for pool in self.data_pools(map).await? {
+            let names = names_for_all_groups(NAMESPACE, pool.pg_num);
+            self.cluster.reach_objects(pool.pool_id, names).await?;
+        }
+        Ok(())
+    }
+
+    async fn data_pools(&self, map: &ServerMap) -> Result<Vec<Pool>, String> {
+        let mut pools: Vec<Pool> =
+            self.ask_monitors(json!({"prefix": "osd pool ls", "detail": "detail"})).await?;
+        pools.retain(|pool| map.data_pools.contains(&pool.pool_id));
+        let is_known =
+            |pool: &Pool| pool.object_hash == RJENKINS && pool.pg_num <= PLACEMENT_GROUPS_MAX;
+        match pools.len() == map.data_pools.len() && pools.iter().all(is_known) {
+            true => Ok(pools),
+            false => {
+                Err(format!("cannot tell how the data pools {:?} place objects", map.data_pools))
+            }
+        }
+    }
+
+    async fn blocklisted_until(&self, address: &str) -> Result<Option<String>, String> {
+        let entries: Vec<BlocklistEntry> =
+            self.ask_monitors(json!({"prefix": "osd blocklist ls"})).await?;
+        let entry = entries.into_iter().find(|entry| without_protocol(&entry.addr) == address);
+        Ok(entry.map(|entry| entry.until))
+    }
+
+    async fn server_map(&self) -> Result<ServerMap, String> {
+        let command = json!({"prefix": "fs get", "fs_name": self.name, "format": "json"});
+        match self.cluster.monitor_command(command).await {
+            Ok(output) => parse::<FileSystemReply>(&output, "fs get").map(|reply| reply.mdsmap),
+            Err(error) if error.kind == ErrorKind::NotFound => Err(format!(
+                "Ceph has no file system \"{}\". Correct fence.cephfs.file_system: \"ceph fs ls\" lists the names",
+                self.name
+            )),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn session_at(&self, server: u64, id: u64) -> Result<Option<Session>, String> {
+        let command = json!({"prefix": "session ls", "filters": [format!("id={id}")]});
+        let sessions: Vec<Session> = self.ask_server(server, command).await?;
+        Ok(sessions.into_iter().find(|session| session.id == id))
+    }
+
+    async fn ask_monitors<T: DeserializeOwned>(&self, mut command: Value) -> Result<T, String> {
+        command["format"] = "json".into();
+        let what = command["prefix"].to_string();
+        parse(&self.cluster.monitor_command(command).await?, &what)
+    }
+
+    async fn ask_server<T: DeserializeOwned>(
+        &self,
+        server: u64,
+        mut command: Value,
+    ) -> Result<T, String> {
+        command["format"] = "json".into();
+        let what = command["prefix"].to_string();
+        parse(&self.cluster.server_command(server, command).await?, &what)
+    }
+}
+
+/// The global id of the server of each rank. Fails unless every rank has one that serves clients.
+fn active_servers(map: &ServerMap) -> Result<Vec<u64>, String> {
+    if map.ranks.is_empty() {
+        return Err("the file system has no metadata server. See \"ceph fs status\"".to_owned());
+    }
+    let serves = |server: &&Server| matches!(server.state.as_str(), "up:active" | "up:stopping");
+    let server_of = |rank: &i64| {
+        let server = map.info.values().filter(serves).find(|server| server.rank == *rank);
+        server.map(|server| server.gid).ok_or_else(|| {
+            format!("rank {rank} of the file system has no active metadata server. See \"ceph fs status\"")
+        })
+    };
+    map.ranks.iter().map(server_of).collect()
+}
+
+fn blocklist_command(address: &str, lifetime: Duration) -> Value {
+    json!({"prefix": "osd blocklist", "blocklistop": "add", "addr": address, "expire": lifetime.as_secs_f64()})
+}
+
+/// The blocklist does not distinguish the versions of Ceph's protocol.
+fn without_protocol(address: &str) -> &str {
+    ["v1:", "v2:", "any:"].iter().find_map(|prefix| address.strip_prefix(prefix)).unwrap_or(address)
+}
+
+/// An entry without a nonce would blocklist the whole host.
+fn names_one_instance(address: &str) -> bool {
+    let nonce = address.rsplit_once('/').and_then(|(_, nonce)| nonce.parse::<u32>().ok());
+    nonce.is_some_and(|nonce| nonce != 0)
+}
+
+/// Reads the first JSON value. `osd blocklist ls` prints a second one, with address ranges.
+fn parse<T: DeserializeOwned>(output: &str, command: &str) -> Result<T, String> {
+    T::deserialize(&mut serde_json::Deserializer::from_str(output))
+        .map_err(|error| format!("cannot read Ceph's reply to {command}: {error}"))
+}

@@ -1,0 +1,39 @@
+//! Runs calls that may never return: those of Ceph's libraries, and those on a mount.
+
+use std::sync::Arc;
+
+use tokio::sync::{Semaphore, oneshot};
+
+/// The most calls of one kind that may hang at a time. Further ones wait for their turn.
+const CALLS_MAX: usize = 4;
+
+/// Gives each call a thread of its own. A runtime would wait for a call in its blocking pool before it ends.
+pub(super) struct BlockingCalls {
+    permits: Arc<Semaphore>,
+}
+
+impl Default for BlockingCalls {
+    fn default() -> Self {
+        BlockingCalls { permits: Arc::new(Semaphore::new(CALLS_MAX)) }
+    }
+}
+
+impl BlockingCalls {
+    /// If the caller stops waiting, a call that has begun goes on.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        call: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let permit =
+            self.permits.clone().acquire_owned().await.map_err(|error| error.to_string())?;
+        let (sender, receiver) = oneshot::channel();
+        let work = move || {
+            // An error means that the caller has stopped waiting.
+            let _ = sender.send(call());
+            drop(permit);
+        };
+        let thread = std::thread::Builder::new().name("ceph-call".to_owned());
+        thread.spawn(work).map_err(|error| format!("cannot start a thread: {error}"))?;
+        receiver.await.map_err(|_| "a call to Ceph has panicked".to_owned())
+    }
+}

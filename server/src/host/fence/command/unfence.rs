@@ -1,0 +1,29 @@
+//! The site's command that gives a fenced host its storage back.
+
+use holdfast_proto::types::VolumeId;
+
+use super::run::{CommandEnd, run};
+use crate::config::{FenceCommand, NodeConfig};
+
+/// Runs the command for the node of `config`, on its own host.
+///
+/// # Errors
+/// The command did not exit with 0, or another user than root could have changed it.
+pub async fn unfence(
+    command: &FenceCommand,
+    config: &NodeConfig,
+    volume: VolumeId,
+) -> Result<(), String> {
+    command.check_program_for_root()?;
+    let environment = [
+        ("HOLDFAST_NODE", config.id.0.to_string()),
+        ("HOLDFAST_NODE_NAME", config.name.clone()),
+        ("HOLDFAST_PEER_ADDRESS", config.peer_listen.to_string()),
+        ("HOLDFAST_VOLUME", volume.0.to_string()),
+        ("HOLDFAST_TIMEOUT_SECONDS", command.timeout.as_secs().to_string()),
+    ];
+    match run(command, &environment).await {
+        (CommandEnd::Exited(0), _) => Ok(()),
+        (end, output) => Err(format!("{}: {end}; its output: {output}", command.program.display())),
+    }
+}

@@ -1,0 +1,99 @@
+//! Unmounts and mounts with the host's own programs, which know the helpers of each file system. Needs root.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::MountTable;
+use crate::host::process::process_start;
+
+const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How thoroughly a mount has to go. Either way, what it has not written yet is dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unmount {
+    /// Programs may keep the old mount open: the storage refuses its client for good.
+    Detach,
+    /// Nothing of the old client may be left, because the storage is about to accept the host again.
+    Completely,
+}
+
+/// Unmounts what is mounted at `path`, if anything.
+pub async fn unmount(path: &Path, how: Unmount) -> Result<(), String> {
+    let daemons = match how {
+        Unmount::Detach => Vec::new(),
+        Unmount::Completely => fuse_daemons(path)?,
+    };
+    let options: &[&str] = match how {
+        Unmount::Detach => &["--no-canonicalize", "--force", "--lazy"],
+        Unmount::Completely => &["--no-canonicalize", "--force"],
+    };
+    while is_mounted(path)? {
+        run("umount", options, path).await?;
+    }
+    for (pid, start) in daemons {
+        tracing::info!(
+            pid,
+            "waiting for the end of the old mount's FUSE daemon, which could still write"
+        );
+        while process_start(pid).is_ok_and(|found| found == start) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(())
+}
+
+/// Mounts `path` as /etc/fstab says.
+pub async fn mount(path: &Path) -> Result<(), String> {
+    run("mount", &["--target"], path).await?;
+    // The helper of ceph-fuse exits with 0 even if it has failed.
+    match is_mounted(path)? {
+        true => Ok(()),
+        false => Err(format!("mount has not mounted {}", path.display())),
+    }
+}
+
+fn is_mounted(path: &Path) -> Result<bool, String> {
+    Ok(MountTable::mounted()?.at(path).is_some())
+}
+
+/// Runs a program for as long as it takes: a mount waits until the storage answers. A daemon that it starts stays.
+async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command
+        .args(options)
+        .arg(path)
+        .env_clear()
+        .env("PATH", SEARCH_PATH)
+        .current_dir("/")
+        .stdin(Stdio::null());
+    let status = tokio::task::spawn_blocking(move || command.status()).await;
+    match status.map_err(|error| error.to_string())? {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("{program} {}: {status}", path.display())),
+        Err(error) => Err(format!("{program}: {error}")),
+    }
+}
+
+/// Id and start time of the processes that have /dev/fuse open, and the mount point among their arguments.
+fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
+    // A process that cannot be read has ended.
+    let daemon = |entry: fs::DirEntry| {
+        let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
+        let mut descriptors = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
+        descriptors
+            .find(|it| fs::read_link(it.path()).is_ok_and(|to| to == Path::new("/dev/fuse")))?;
+        let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+        arguments
+            .split(|byte| *byte == 0)
+            .find(|it| Path::new(std::ffi::OsStr::from_bytes(it)) == path)?;
+        Some((pid, process_start(pid).ok()?))
+    };
+    let processes = fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
+    Ok(processes.flatten().filter_map(daemon).collect())
+}

@@ -1,0 +1,110 @@
+//! A node's request to the mount helper: an empty file in the data directory.
+//!
+//! The helper runs as root and trusts nothing but the file's existence. It renames the file when it begins, and removes
+//! it when the volume is mounted. A node uses a mount only after [`RemountRequest::withdraw`] has succeeded, so that no
+//! request, not even one of an earlier process, takes the mount away from it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use holdfast_proto::types::VolumeId;
+use tokio::time::sleep;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub struct RemountRequest {
+    waiting: PathBuf,
+    begun: PathBuf,
+}
+
+impl RemountRequest {
+    pub fn new(data_directory: &Path, volume: VolumeId) -> RemountRequest {
+        let waiting = data_directory.join(format!("remount-{}", volume.0));
+        RemountRequest { begun: waiting.with_extension("begun"), waiting }
+    }
+
+    /// Asks for a new mount, unless the helper is making one.
+    pub fn submit(&self) -> Result<(), String> {
+        if self.is_pending() {
+            return Ok(());
+        }
+        File::create(&self.waiting).map(drop).map_err(|error| failed(&self.waiting, &error))
+    }
+
+    /// Returns when the helper has made a new mount.
+    pub async fn submit_and_wait(&self) -> Result<(), String> {
+        self.submit()?;
+        while self.is_pending() {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// True until the helper has finished. A request only ever moves from the first file to the second.
+    pub fn is_pending(&self) -> bool {
+        exists(&self.waiting) || self.is_begun()
+    }
+
+    pub fn is_begun(&self) -> bool {
+        exists(&self.begun)
+    }
+
+    /// Takes the request back, if there is one. False if the helper is at work.
+    pub fn withdraw(&self) -> Result<bool, String> {
+        ignore_absent(fs::remove_file(&self.waiting))
+            .map_err(|error| failed(&self.waiting, &error))?;
+        Ok(!self.is_begun())
+    }
+
+    /// For the helper: true if there is a request, which the node can no longer withdraw.
+    pub fn begin(&self) -> Result<bool, String> {
+        ignore_absent(fs::rename(&self.waiting, &self.begun))
+            .map_err(|error| failed(&self.waiting, &error))?;
+        Ok(self.is_begun())
+    }
+
+    /// For the helper: reports that the volume is mounted.
+    pub fn finish(&self) -> Result<(), String> {
+        fs::remove_file(&self.begun).map_err(|error| failed(&self.begun, &error))
+    }
+}
+
+fn exists(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok()
+}
+
+fn ignore_absent(result: io::Result<()>) -> io::Result<()> {
+    result
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+fn failed(path: &Path, error: &io::Error) -> String {
+    format!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn a_request_can_be_withdrawn_only_until_the_helper_begins() {
+        let folder = TempDir::new().unwrap();
+        let request = RemountRequest::new(folder.path(), VolumeId(1));
+        request.submit().unwrap();
+        assert_eq!(RemountRequest::new(folder.path(), VolumeId(2)).begin(), Ok(false));
+        assert_eq!(request.withdraw(), Ok(true));
+        assert_eq!(request.begin(), Ok(false));
+
+        request.submit().unwrap();
+        assert_eq!(request.begin(), Ok(true));
+        assert_eq!(request.withdraw(), Ok(false));
+        assert_eq!(request.begin(), Ok(true), "a helper that starts again goes on");
+        request.submit().unwrap();
+        request.finish().unwrap();
+        assert!(!request.is_pending(), "one new mount answers both requests");
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads tables in the format of fstab(5), without touching a mount.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// One line of a table.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MountEntry {
+    point: PathBuf,
+    /// The type of the file system.
+    pub kind: String,
+    pub options: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MountTable(Vec<MountEntry>);
+
+impl MountTable {
+    /// What is mounted now.
+    pub fn mounted() -> Result<MountTable, String> {
+        MountTable::read("/proc/self/mounts")
+    }
+
+    /// What the administrator has configured.
+    pub fn fstab() -> Result<MountTable, String> {
+        MountTable::read("/etc/fstab")
+    }
+
+    fn read(file: &str) -> Result<MountTable, String> {
+        let bytes = fs::read(file).map_err(|error| format!("{file}: {error}"))?;
+        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
+    }
+
+    pub fn parse(text: &str) -> MountTable {
+        let entry = |line: &str| {
+            let mut fields = line.split_ascii_whitespace();
+            fields.next().filter(|source| !source.starts_with('#'))?;
+            let point =
+                fields.next()?.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+            let kind = fields.next()?.to_owned();
+            let options = fields.next().unwrap_or_default().split(',').map(str::to_owned).collect();
+            Some(MountEntry { point: point.into(), kind, options })
+        };
+        MountTable(text.lines().filter_map(entry).collect())
+    }
+
+    /// The entry whose mount point is exactly `path`. Of several, the last one hides the others.
+    pub fn at(&self, path: &Path) -> Option<&MountEntry> {
+        self.0.iter().rfind(|entry| entry.point == path)
+    }
+
+    /// Fails if the mount helper could not mount `path`.
+    pub fn check_fstab(path: &Path) -> Result<(), String> {
+        MountTable::fstab()?.at(path).map(drop).ok_or_else(|| MountTable::missing_in_fstab(path))
+    }
+
+    /// The message about a volume that the mount helper cannot mount.
+    pub fn missing_in_fstab(path: &Path) -> String {
+        format!(
+            "/etc/fstab has no line for {}, so that it cannot be mounted anew after a fence. Add one whose \
+             mount point is the volume's path",
+            path.display()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_topmost_mount_at_exactly_the_path_is_found() {
+        let table = MountTable::parse(
+            "# none /old ceph ro\n\nbroken\n/dev/a /srv xfs rw 0 0\nx /srv/a\\040b autofs rw\n\
+             :/ /srv/a\\040b/\tceph name=x,noshare 0 0\n",
+        );
+        let entry = table.at(Path::new("/srv/a b")).unwrap();
+        assert_eq!(entry.kind, "ceph");
+        assert_eq!(entry.options, ["name=x", "noshare"]);
+        for absent in ["/old", "/srv/other", "none"] {
+            assert_eq!(table.at(Path::new(absent)), None, "{absent}");
+        }
+    }
+}
