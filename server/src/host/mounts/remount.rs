@@ -25,16 +25,34 @@ pub enum Unmount {
 
 /// Unmounts what is mounted at `path`, if anything.
 pub async fn unmount(path: &Path, how: Unmount) -> Result<(), String> {
-    let daemons = match how {
-        Unmount::Detach => Vec::new(),
-        Unmount::Completely => fuse_daemons(path)?,
-    };
-    let options: &[&str] = match how {
-        Unmount::Detach => &["--no-canonicalize", "--force", "--lazy"],
-        Unmount::Completely => &["--no-canonicalize", "--force"],
+    match how {
+        Unmount::Detach => detach(path).await,
+        Unmount::Completely => unmount_completely(path).await,
+    }
+}
+
+/// Does not wait for `umount`: after the mount has left the table, the kernel's evicted client may take minutes to end.
+async fn detach(path: &Path) -> Result<(), String> {
+    let detached = async || {
+        while is_mounted(path)? {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     };
     while is_mounted(path)? {
-        run("umount", options, path).await?;
+        tokio::select! {
+            biased;
+            ended = run("umount", &["--no-canonicalize", "--force", "--lazy"], path) => ended?,
+            detached = detached() => return detached,
+        }
+    }
+    Ok(())
+}
+
+async fn unmount_completely(path: &Path) -> Result<(), String> {
+    let daemons = fuse_daemons(path)?;
+    while is_mounted(path)? {
+        run("umount", &["--no-canonicalize", "--force"], path).await?;
     }
     for (pid, start) in daemons {
         tracing::info!(
