@@ -6,11 +6,12 @@ with the share "projects" and the user "jane", whose password is "secret". Ceph 
 """
 
 import argparse
+import configparser
 import contextlib
 import json
 import os
 import pathlib
-import re
+import shutil
 import subprocess
 import sys
 
@@ -18,81 +19,67 @@ from lab_site import open_site, require
 
 # isort: split
 import ceph_cluster
-from first_day import begin_with_token, by, configure, manual, said, token_for
-from hosts import ROOT, until
-from writer import PASSWORD, serves
+from cluster_setup import NODES, await_health, bootstrap_cluster, manual_block, write_configuration
+from first_day import by, said
+from hosts import PACKAGING
 
-NODES = (1, 2, 3)
-HEALTH_LIMIT = 300
+PAGE = "cephfs.md"
+# Where the administrator keeps the files for the hosts.
+KEY_DIRECTORY = "/root/ceph"
 
 
 class CephFsLab:
     def __init__(self, site):
         self.ceph = ceph_cluster.CephCluster(site)
         said("Ceph has a file system")
-        self.keyring = self.ceph.host.run("ceph fs authorize files client.holdfast / rw").stdout
-        rights = """mon 'allow r, allow command "osd blocklist"' mds 'allow *'"""
-        self.fence_keyring = self.ceph.host.run(f"ceph auth get-or-create client.holdfast-fence {rights}").stdout
+        self.ceph.host.run(f"set -e; mkdir {KEY_DIRECTORY}; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'fs authorize')}")
+        self.ceph.host.run(manual_block(PAGE, "paxos_propose_interval"))
         self.hosts = [site.host(number) for number in NODES]
         for host in self.hosts:
             self.install(host)
         said("three hosts have mounted it")
-        self.bootstrap_cluster()
-        said("three nodes serve")
+        bootstrap_cluster(self.hosts, start_services)
 
     def install(self, host):
         host.install_holdfast()
-        configure(host, NODES)
-        page = (ROOT / "docs/fencing.md").read_text()
-        script = re.search(r"## Example: CephFS.*?```bash\n(.*?)```", page, re.DOTALL)
-        host.file("/usr/local/sbin/holdfast-fence").write_text(script[1])
-        host.run("chmod 755 /usr/local/sbin/holdfast-fence")
-        host.run("""sed -i '/^command = /a use = "command"' /etc/holdfast/holdfast.toml""")
-        host.file("/etc/ceph/ceph.conf").write_text(self.ceph.client_configuration)
-        host.file("/etc/ceph/ceph.client.holdfast.keyring").write_text(self.keyring)
-        host.file("/etc/ceph/ceph.client.holdfast-fence.keyring").write_text(self.fence_keyring)
-        host.file("/etc/fstab").write_text("none /srv/holdfast fuse.ceph ceph.id=holdfast,_netdev 0 0\n")
-        self.mount(host)
-
-    def mount(self, host):
-        # The hosts of the first day boot with a shared directory there.
-        host.run("umount /srv/holdfast && mkdir -p /run/ceph && mount /srv/holdfast")
-
-    def bootstrap_cluster(self):
-        """docs/setup.md, First start"""
-        first, *others = self.hosts
-        by("setup.md", first, "chown holdfast: /srv/holdfast")
-        for host in self.hosts:
-            by("setup.md", host, "holdfast config check")
-        by("setup.md", first, "holdfast cluster init --authority /root/authority")
-        manual("setup.md", "systemctl enable --now --no-block holdfast")
-        self.start_services(first)
-        for host in others:
-            begin_with_token(host, token_for("setup.md", first, host.number, host.number))
-            self.start_services(host)
-        for host in self.hosts:
-            host.service.wait(HEALTH_LIMIT)
-        by("setup.md", first, "holdfast user add jane", f"{PASSWORD}\n")
-        by("setup.md", first, "holdfast share add projects")
-        self.await_health()
-
-    def start_services(self, host):
-        host.start()
+        shutil.copytree(self.ceph.host.file(KEY_DIRECTORY), host.file(KEY_DIRECTORY))
+        host.run(f"set -e; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'install -m 644 ceph.conf')}")
+        host.file("/etc/fstab").write_text(manual_block(PAGE, "fuse.ceph"))
+        mount_volume(host)
+        write_configuration(host, manual_block(PAGE, "[fence.cephfs]"))
 
     def boot(self, host):
         """Turns a host on, which mounts and starts what its administrator has enabled."""
-        self.ceph.host.run(f"ceph osd blocklist range rm {host.address}/32")
         host.reboot()
-        self.mount(host)
-        self.start_services(host)
+        mount_volume(host)
+        start_services(host)
 
     def await_health(self):
-        for host in self.hosts:
-            until(f"{host.name} serves", lambda address=host.address: serves(address), HEALTH_LIMIT)
+        await_health(self.hosts)
 
     def incarnations(self):
         status = json.loads(self.hosts[0].run("holdfast status --json").stdout)
         return {node["incarnation"] for node in status["nodes"]}
+
+
+def mount_volume(host):
+    # The hosts of the first day boot with a shared directory there.
+    host.run("umount /srv/holdfast && mkdir -p /run/ceph")
+    by(PAGE, host, "mount /srv/holdfast")
+
+
+def read_unit(name):
+    unit = configparser.RawConfigParser(strict=False)
+    unit.read(PACKAGING / name)
+    return unit
+
+
+def start_services(host):
+    """Starts the node's unit, and the units of the package that it wants. Those are not restarted."""
+    for name in read_unit("holdfast.service")["Unit"]["Wants"].split():
+        if (PACKAGING / name).exists():
+            host.start_daemon(name, *read_unit(name)["Service"]["ExecStart"].split())
+    host.start()
 
 
 @contextlib.contextmanager

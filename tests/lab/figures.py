@@ -9,6 +9,7 @@ import argparse
 import dataclasses
 import math
 import pathlib
+import re
 import signal
 import subprocess
 import sys
@@ -17,7 +18,7 @@ from collections.abc import Callable
 
 from cephfs_lab import open_lab
 from devcluster import binary
-from first_day import said
+from first_day import by, manual, said
 from hosts import until
 from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
 
@@ -42,7 +43,7 @@ HOST_FAULTS = {
     "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
-EXPERIMENTS = [*HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify"]
+EXPERIMENTS = ["manual", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify"]
 
 
 @dataclasses.dataclass
@@ -84,14 +85,13 @@ def fail_host(lab, fault, host, file_name):
     return writer, time.monotonic() - able_since
 
 
-def measure_host_fault(lab, name, rounds):
+def measure_host_fault(lab, name, fault, hosts):
+    """One round for each entry of `hosts`."""
     writers = []
     return_times = []
     damage = Damage()
-    for number in range(rounds):
-        # Short runs, too, hit every host.
-        host = lab.hosts[(EXPERIMENTS.index(name) + number) % len(lab.hosts)]
-        writer, return_time = fail_host(lab, HOST_FAULTS[name], host, f"{name}-{number}")
+    for number, host in enumerate(hosts):
+        writer, return_time = fail_host(lab, fault, host, f"{name}-{number}")
         lab.await_health()
         # The host has mounted anew, so that no cache hides what the storage has.
         damage += writer.find_damage(host.address)
@@ -100,7 +100,7 @@ def measure_host_fault(lab, name, rounds):
         said(f"{name}, {host.name}: blackout {writer.longest_wait:.2f} s, serves again after {return_time:.1f} s")
     blackouts = [writer.longest_wait for writer in writers]
     figures = (
-        f"{rounds} rounds, blackout p50 {percentile(blackouts, 50):.2f} s, p99 {percentile(blackouts, 99):.2f} s; "
+        f"{len(hosts)} rounds, blackout p50 {percentile(blackouts, 50):.2f} s, p99 {percentile(blackouts, 99):.2f} s; "
         f"serves again p50 {percentile(return_times, 50):.1f} s, max {max(return_times):.1f} s; "
         f"{describe_damage(damage, writers)}"
     )
@@ -151,6 +151,21 @@ def measure_network_outage(lab):
     )
 
 
+def follow_manual(lab):
+    """docs/cephfs.md, Test the failover"""
+    first, second, _ = lab.hosts
+    findings = first.run(manual("cephfs.md", "holdfast doctor"), check=False).stdout
+    # What doctor thinks of this machine's disk and load is not judged.
+    failures = re.findall(r"^FAIL +(?:volume|fence).*", findings, re.MULTILINE)
+    if failures or not re.search(r"^ok +.*fence", findings, re.MULTILINE):
+        print(findings)
+        yield Result("doctor", "; ".join(failures) or "the fence was not tested", False)
+    else:
+        yield Result("doctor", "volume and fence pass", True)
+    fault = HostFault(lambda *_: by("cephfs.md", first, "holdfast node fence 2 --yes"))
+    yield measure_host_fault(lab, "fenced-by-hand", fault, [second])
+
+
 def verify(lab, seconds):
     servers = ",".join(host.address for host in lab.hosts)
     command = [binary(), "verify", f"//{servers}/{SHARE}", "--user", USER, "--seconds", str(seconds)]
@@ -161,8 +176,13 @@ def verify(lab, seconds):
 
 
 def run_experiment(lab, name, arguments):
-    if name in HOST_FAULTS:
-        yield measure_host_fault(lab, name, arguments.rounds)
+    if name == "manual":
+        yield from follow_manual(lab)
+    elif name in HOST_FAULTS:
+        # Each fault begins with another host, so that short runs hit all of them.
+        first = EXPERIMENTS.index(name) + 1
+        hosts = [lab.hosts[(first + number) % len(lab.hosts)] for number in range(arguments.rounds)]
+        yield measure_host_fault(lab, name, HOST_FAULTS[name], hosts)
     elif name in STALLED_DAEMONS:
         yield from (measure_stall(lab, name, seconds) for seconds in arguments.stall_seconds)
     elif name == "network-outage":
