@@ -71,6 +71,8 @@ deviations! {
         "Deleting a directory succeeds although a name is added to it at the same moment. The directory then stays.";
     DeletionLostWithNode, "deletion-lost-with-node", "[MS-SMB2] 3.3.7.1",
         "On a share that is not continuously available, an open that is lost with its node may not delete its file.";
+    BreakRepeatedAtReclaim, "break-repeated-at-reclaim", "[MS-SMB2] 3.3.5.9.12",
+        "A break that is not acknowledged yet is sent again whenever an open of its lease is reconnected.";
 }
 
 impl Deviation {
@@ -92,6 +94,7 @@ impl Deviation {
         Deviation::EarlyChanges,
         Deviation::DeletionRace,
         Deviation::DeletionLostWithNode,
+        Deviation::BreakRepeatedAtReclaim,
     ];
 }
 
@@ -122,6 +125,8 @@ pub struct Tolerances {
     pub deviations_are_certain: bool,
     /// Nodes and connections may fail during the history.
     pub failures: bool,
+    /// A failure may lose writes that were not flushed, on shares that are not continuously available.
+    pub volatile_writes: bool,
 }
 
 impl Tolerances {
@@ -131,6 +136,7 @@ impl Tolerances {
             deviations: Deviation::OF_HOLDFAST.iter().copied().collect(),
             deviations_are_certain: true,
             failures: false,
+            volatile_writes: false,
         }
     }
 }

@@ -218,6 +218,41 @@ fn an_unanswered_write_takes_effect_before_the_next_logon_or_never() {
 }
 
 #[test]
+fn a_failure_may_lose_an_unflushed_write_only_with_its_open() {
+    let tolerances =
+        Tolerances { failures: true, volatile_writes: true, ..Tolerances::of_holdfast() };
+    let is_right = |continuously_available, is_flushed, is_reclaimed| {
+        let mut dialogue = Dialogue::new();
+        let writer = ClientId(2);
+        let log_on = Operation::LogOn { continuously_available };
+        let id = dialogue.submit(writer, log_on.clone());
+        dialogue.answer(id, Reply::SUCCESS);
+        let durable = created_with(LeaseState::RH, Durability::Durable);
+        dialogue.ask("c2 h1 create a access=w share=rwd lease=RH key=1 durable", durable);
+        dialogue.ask("c2 h1 write 0..1 7", Reply::SUCCESS);
+        if is_flushed {
+            dialogue.ask("c2 h1 flush", Reply::SUCCESS);
+        }
+        dialogue.add(Event::Disconnected(writer));
+        let id = dialogue.submit(writer, log_on);
+        dialogue.answer(id, Reply::SUCCESS);
+        if is_reclaimed {
+            let Reply::Opened(grant) = created_with(LeaseState::RH, Durability::Durable) else {
+                unreachable!()
+            };
+            dialogue.ask("c2 h1 reclaim", Reply::Opened(grant));
+        }
+        // The file is empty again.
+        dialogue.ask("c1 h2 open a access=r share=rwd", opened());
+        dialogue.is_right_with(tolerances.clone())
+    };
+    assert!(is_right(false, false, false));
+    assert!(!is_right(true, false, false));
+    assert!(!is_right(false, true, false));
+    assert!(!is_right(false, false, true));
+}
+
+#[test]
 fn a_deviation_is_tolerated_only_if_it_is_named() {
     let mut dialogue = Dialogue::new();
     dialogue.ask("c0 h1 create a access=d share=rwd", created());

@@ -31,6 +31,7 @@ impl Step<'_> {
     }
 
     pub fn close(&mut self, handle: HandleId) {
+        self.flush(handle);
         let open = self.opens.remove(&handle).expect("the caller has checked the handle");
         if let Some(lease) = open.lease
             && self.opens.values().all(|other| other.lease != open.lease)

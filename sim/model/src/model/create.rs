@@ -40,10 +40,12 @@ impl Step<'_> {
         };
         let creation = Creation { id, request, lease, parent_lease };
         let parent = self.parent_of(&request.path)?;
-        let (link, action) = match self.tree.resolve(&request.path.names) {
+        let existing = self.tree.resolve(&request.path.names);
+        let (link, action) = match existing {
             Some(link) => (link, self.open_existing(&creation, link)?),
             None => (self.create_file(&creation, parent)?, CreateAction::Created),
         };
+        let file = self.tree.links[&link].file;
         // A node may fail after it has changed the storage, and before the open exists.
         if self.tolerances.failures
             && action != CreateAction::Opened
@@ -51,9 +53,12 @@ impl Step<'_> {
             && self.may()
         {
             self.end_checks()?;
+            // [MS-FSA] 2.1.5.1.1 creates the file before its named stream.
+            if existing.is_none() && request.path.stream.is_some() && self.may() {
+                self.tree.streams.remove(&StreamId { file, name: request.path.stream.map(fold) });
+            }
             return refuse(NtStatus::CANCELLED);
         }
-        let file = self.tree.links[&link].file;
         let open = Open {
             client,
             link,
@@ -259,6 +264,7 @@ impl Step<'_> {
         self.break_leases(stream, creation.lease, LeaseState::NONE, Wait::ForWrite)?;
         self.tree.streams.retain(|id, _| !is_named_stream(*id) || in_use.contains(id));
         self.tree.stream_mut(stream).blocks.clear();
+        self.tree.stream_mut(stream).unflushed.clear();
         if action == CreateAction::Superseded {
             self.tree.file_mut(stream.file).creation_time = Value::Any;
         }

@@ -23,6 +23,7 @@ impl Step<'_> {
     /// [MS-FSA] 2.1.5.4.
     pub fn write(&mut self, handle: HandleId, range: Range, value: u8) -> Attempt {
         self.prepare_write(handle, range)?;
+        self.note_write(handle);
         let blocks = self.blocks(handle);
         blocks.resize(blocks.len().max(range.end()), 0);
         blocks[range.start()..range.end()].fill(value);
@@ -41,6 +42,7 @@ impl Step<'_> {
             false if length > 0 => self.prepare_write(handle, Range { length, ..range })?,
             false => {}
         }
+        self.note_write(handle);
         let zeroed = self.blocks(handle).iter_mut().take(range.end()).skip(range.start());
         zeroed.for_each(|block| *block = 0);
         Ok(())
@@ -51,6 +53,8 @@ impl Step<'_> {
         self.require(handle, AccessMask::WRITE_DATA)?;
         self.break_read_caching(handle)?;
         self.blocks(handle).resize(size, 0);
+        let stream = self.opens[&handle].stream;
+        self.tree.stream_mut(stream).unflushed.clear();
         self.note_modification(handle);
         Ok(())
     }

@@ -16,6 +16,7 @@ mod sessions;
 mod share_modes;
 mod step;
 mod tree;
+mod unflushed;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -100,6 +101,8 @@ enum Action {
     Detach(HandleId),
     /// Close an open that waits for its client.
     Expire(HandleId),
+    /// Lose what an open has written and not flushed.
+    LoseWrites(HandleId),
     /// Take from a lease what is beyond this state.
     Break(LeaseId, LeaseState),
 }
@@ -234,7 +237,9 @@ impl Model {
         });
         let closed = self.tree.links.iter().filter(|(_, link)| link.last_close.is_some());
         let unlink = closed.map(|(id, _)| (Action::Unlink(*id), Obligation::Must));
-        serve.chain(unlink).chain(end).chain(optional_breaks).collect()
+        let endangered = self.opens.keys().filter(|handle| self.may_lose_writes(**handle));
+        let losses = endangered.map(|handle| (Action::LoseWrites(*handle), Obligation::May));
+        serve.chain(unlink).chain(end).chain(optional_breaks).chain(losses).collect()
     }
 
     fn send(&mut self, client: ClientId, message: Message) {

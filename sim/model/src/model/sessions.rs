@@ -229,6 +229,7 @@ impl Step<'_> {
 
     fn reattach(&mut self, handle: HandleId) -> Attempt<Reply> {
         let Open { stream, lease, .. } = self.opens[&handle];
+        self.flush(handle);
         if let Some(id) = lease
             && [LeaseState::READ, LeaseState::RH].contains(&self.leases[&id].state)
             && !self.is_breaking(lease)
@@ -246,8 +247,10 @@ impl Step<'_> {
             None => open.is_reclaimed_unwatched = true,
         }
         if let Some(lease) = self.opens[&handle].lease.map(|id| self.leases[&id].clone())
-            && let Some((notification, Delivery::Uncertain)) = lease.notification
+            && let Some((notification, delivery)) = lease.notification
             && lease.breaking.is_some()
+            && (delivery == Delivery::Uncertain
+                || delivery == Delivery::Sent && self.deviates(Deviation::BreakRepeatedAtReclaim))
         {
             self.send(lease.client, Message::Break(notification));
             self.lease_mut(notification.lease).notification =

@@ -85,6 +85,7 @@ impl Step<'_> {
                 Action::Unlink(link) => step.unlink(link),
                 Action::Detach(handle) => step.detach(handle),
                 Action::Expire(handle) => step.expire(handle),
+                Action::LoseWrites(handle) => step.lose_writes(handle),
                 Action::Break(lease, limit) => step.limit_lease(lease, limit),
             }
             choices = step.choices;
@@ -250,7 +251,10 @@ impl Step<'_> {
             HandleOperation::Write(range, value) => self.write(handle, *range, *value)?,
             HandleOperation::Zero(range) => self.zero(handle, *range)?,
             HandleOperation::Resize(size) => self.resize(handle, usize::from(*size))?,
-            HandleOperation::Flush => self.require(handle, AccessMask::WRITE_DATA)?,
+            HandleOperation::Flush => {
+                self.require(handle, AccessMask::WRITE_DATA)?;
+                self.flush(handle);
+            }
             HandleOperation::Lock(lock) => self.lock(handle, *lock)?,
             HandleOperation::Unlock(range) => self.unlock(handle, *range)?,
             HandleOperation::Rename { to, replace } => self.rename(handle, to, *replace)?,

@@ -7,6 +7,7 @@ use holdfast_proto::NtStatus;
 use super::Model;
 use super::locks::Lock;
 use super::step::{Attempt, Step, refuse};
+use super::unflushed::UnflushedWrite;
 use crate::event::{RequestId, Value};
 use crate::operation::{FileKind, HandleId, LeaseId};
 use crate::path::{Name, Path, fold};
@@ -64,6 +65,8 @@ pub(super) struct Stream {
     /// The name in its original case.
     pub name: Option<Name>,
     pub blocks: Vec<u8>,
+    /// Writes that a failure may still undo, the oldest first.
+    pub unflushed: Vec<UnflushedWrite>,
     pub locks: Vec<Lock>,
     pub delete_pending: bool,
 }
