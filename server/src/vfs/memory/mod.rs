@@ -9,6 +9,7 @@
 
 mod durable;
 mod file;
+mod host_caches;
 mod metadata;
 mod names;
 mod pages;

@@ -6,6 +6,7 @@ use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, Incarnation, NodeId, VolumeId};
 
 use super::durable::Trees;
+use super::host_caches::HostCaches;
 use super::metadata;
 use super::tree::{Body, Id, Metadata, Node, ROOT, STAGING, Tree};
 use crate::vfs::name_rules::{is_own_folder, is_sayable};
@@ -45,6 +46,8 @@ pub(super) struct State {
     pub(super) boot: u64,
     /// The last incarnation of each node that was fenced.
     pub(super) fenced: BTreeMap<NodeId, Incarnation>,
+    /// None if all hosts share one cache.
+    pub(super) caches: Option<HostCaches>,
     /// Operations that were submitted and neither applied nor dropped.
     pub(super) in_flight: BTreeMap<(NodeId, Incarnation), usize>,
     pub(super) submitted: u64,
@@ -67,6 +70,7 @@ impl State {
             opens: BTreeMap::new(),
             boot: 0,
             fenced: BTreeMap::new(),
+            caches: None,
             in_flight: BTreeMap::new(),
             submitted: 0,
             counters: Counters::default(),
@@ -165,6 +169,7 @@ impl State {
 
     /// All metadata of an object.
     pub(super) fn stat(&self, id: Id) -> VfsResult<FileStat> {
+        self.note_examined(id);
         let node = self.node(id)?;
         let metadata = self.about(id)?;
         let (len, allocated) = match &node.body {
@@ -202,6 +207,7 @@ impl State {
 
     /// The entry that a name denotes in a directory, as clients see it.
     pub(super) fn find(&self, dir: Id, name: &str) -> VfsResult<Option<Entry>> {
+        self.note_examined(dir);
         match self.trees.seen.folded(dir, name) {
             Some((name, _)) if State::is_hidden(dir, &name) => Ok(None),
             Some((name, id)) => self.entry(name, id).map(Some),
@@ -284,6 +290,7 @@ impl State {
     pub(super) fn power_cut(&mut self, keep: &mut dyn FnMut() -> bool) {
         self.trees.power_cut(keep);
         self.opens.clear();
+        self.caches = self.caches.take().map(|_| HostCaches::default());
         self.boot += 1;
         self.counters.power_cuts += 1;
         let size = |node: &Node| match &node.body {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_proto::types::{FileKey, FileTime, Incarnation, NodeId, VolumeId};
 use parking_lot::Mutex;
 
+use super::host_caches::HostCaches;
 use super::state::{Counters, State};
 use super::tree::{Body, ROOT};
 use super::world::{Dropped, Observer, Observers, Operation, Submitted, World};
@@ -89,9 +90,12 @@ impl Store {
             }
             return Err(refusal);
         }
-        let result = step(&mut state, at);
+        let (result, recalled) = state.through_cache(submitted, |state| step(state, at));
         state.counters.applied += 1;
         drop(state);
+        if !recalled.is_empty() {
+            self.world.recalled(submitted, recalled);
+        }
         for observer in &self.observers.lock().0 {
             observer.applied(submitted, result.as_ref().map(|_| ()), at);
         }
@@ -158,6 +162,23 @@ impl StorageControl {
     /// Of all changes that no sync has made stable, only those remain for which `keep` returns true.
     pub fn power_cut(&self, mut keep: impl FnMut() -> bool) {
         self.0.peek(|state| state.power_cut(&mut keep));
+    }
+
+    /// Gives each node's host a cache of its own.
+    pub fn enable_host_caches(&self) {
+        self.0.peek(|state| state.caches = Some(HostCaches::default()));
+    }
+
+    /// Simulates a power cut of one host: the writes in its cache are lost, except in files for which `keep` returns true.
+    /// Returns the number of files that have lost writes.
+    pub fn lose_cache(&self, host: NodeId, mut keep: impl FnMut() -> bool) -> usize {
+        self.0.peek(|state| state.lose_dirty_data(host, &mut keep))
+    }
+
+    /// Like [`Self::lose_cache`], and nothing is recalled from the host any more.
+    pub fn evict(&self, host: NodeId, keep: impl FnMut() -> bool) -> usize {
+        self.0.peek(|state| state.forget_cache(host));
+        self.lose_cache(host, keep)
     }
 
     /// Counts of operations and power cuts so far.

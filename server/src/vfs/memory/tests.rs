@@ -119,6 +119,34 @@ async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
 }
 
 #[tokio::test]
+async fn a_host_loses_the_writes_that_nobody_has_synced_or_recalled() {
+    let volume = MemoryVolume::new(VolumeId(1));
+    let control = volume.control();
+    let bench = Bench::new(Arc::new(volume.clone())).await;
+    let key = bench.file(&bench.root, "a", "old").await;
+    let place = bench.root.child("a", key);
+    control.enable_host_caches();
+    let writer = Issuer::node(NodeId(2), Incarnation(1));
+    let reader = Issuer::node(NodeId(3), Incarnation(1));
+    let file = volume.open(writer, &place, OpenAccess::READ_WRITE).await.unwrap();
+    let write = |text: &'static str| file.write_at(0, Bytes::from(text), false);
+    let content_after_power_cut = |host| {
+        control.lose_cache(host, || false);
+        String::from_utf8(control.content(key, false).unwrap()).unwrap()
+    };
+    write("lost").await.unwrap();
+    volume.stat(writer, &place).await.unwrap();
+    assert_eq!(content_after_power_cut(reader.node), "lost");
+    assert_eq!(content_after_power_cut(writer.node), "old");
+    write("synced").await.unwrap();
+    file.sync().await.unwrap();
+    assert_eq!(content_after_power_cut(writer.node), "synced");
+    write("recalled").await.unwrap();
+    assert_eq!(volume.stat(reader, &place).await.unwrap().len, 8);
+    assert_eq!(content_after_power_cut(writer.node), "recalled");
+}
+
+#[tokio::test]
 async fn a_power_cut_undoes_unsynced_changes() {
     let volume = MemoryVolume::new(VolumeId(1));
     let control = volume.control();

@@ -4,13 +4,14 @@
 //! run that step, perhaps after the issuer is gone. Such late operations are the danger of shared
 //! storage, and the simulator exists to test them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_proto::types::{FileKey, FileTime};
+use holdfast_proto::types::{FileKey, FileTime, NodeId};
 
 use crate::vfs::{IntentMark, Issuer, VfsError};
 
@@ -142,6 +143,26 @@ impl Operation {
     pub fn is_change(&self) -> bool {
         !matches!(self, Operation::Look | Operation::Open { .. } | Operation::Read { .. })
     }
+
+    /// The files and directories that the operation names.
+    pub(super) fn objects(&self) -> Vec<FileKey> {
+        match self {
+            Operation::Look | Operation::Stage { .. } | Operation::Discard { .. } => Vec::new(),
+            Operation::Open { key }
+            | Operation::Read { key, .. }
+            | Operation::Write { key, .. }
+            | Operation::Resize { key, .. }
+            | Operation::Overwrite { key, .. }
+            | Operation::SetMetadata { key }
+            | Operation::Sync { key }
+            | Operation::ClearMark { key, .. } => vec![*key],
+            Operation::SyncDir { dir } | Operation::Create { dir, .. } => vec![*dir],
+            Operation::PutInPlace { key, dir, .. }
+            | Operation::Link { key, dir, .. }
+            | Operation::Remove { key, dir, .. } => vec![*key, *dir],
+            Operation::Rename { key, from, to } => vec![*key, from.0, to.0],
+        }
+    }
 }
 
 /// An operation on its way to the storage.
@@ -183,6 +204,10 @@ pub trait World: Send + Sync {
     fn fault(&self, _operation: &Submitted) -> Option<VfsError> {
         None
     }
+
+    /// Called when an operation has recalled objects from the caches of other hosts. Real storage answers only after those
+    /// hosts have, or are evicted.
+    fn recalled(&self, _operation: &Submitted, _hosts: BTreeSet<NodeId>) {}
 
     /// Called once the future of [`submit`](World::submit) is ready. If true, the result does not reach the issuer,
     /// which gets [`VfsError::Unavailable`] although the operation may have been applied.
