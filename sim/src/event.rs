@@ -367,6 +367,11 @@ pub enum Event {
     },
     /// The storage lost power: unsynced changes may be gone.
     StoragePowerCut,
+    /// A node is fenced or ends itself, in a run in which only the whole storage stalls.
+    LostDuringStall {
+        node: NodeId,
+        how: &'static str,
+    },
     /// According to the log, an incarnation can do nothing any more. `may_answer`: it was fenced while its own
     /// node lease still allowed it to answer. `unproven`: volumes on which it had no opens, so that no proof
     /// was needed.

@@ -32,6 +32,7 @@ mod replicas_agree;
 mod reply_discipline;
 mod right_owner;
 mod single_issuer;
+mod slow_storage;
 mod sole_holders;
 mod stable_moves;
 mod stalls;
@@ -120,6 +121,7 @@ impl Checkers {
             Box::new(recorded_steps::RecordedSteps::default()),
             Box::new(recorded_first::RecordedFirst::default()),
             Box::new(stable_moves::StableMoves::default()),
+            Box::new(slow_storage::SlowStorage),
             Box::new(model::Model),
         ])
     }

@@ -142,7 +142,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
 
 /// Checkers that report violations only in their own tests. A bug that would break their promise breaks another
 /// one first. The model judges only runs with histories, for which no planted bug has a recorded seed.
-pub const TESTED_ALONE: &[&str] = &["log time", "fresh ids", "stalls", "model"];
+pub const TESTED_ALONE: &[&str] = &["log time", "fresh ids", "stalls", "slow storage", "model"];
 
 #[cfg(test)]
 mod tests {

@@ -62,6 +62,12 @@ impl Faults {
                     world.lose_storage(VolumeId(volume), loss, lasts);
                 }
             }
+            Fault::StorageStalls { node: None, lasts } => world.stall_storage(None, lasts),
+            Fault::StorageStalls { node: Some(node), lasts } => {
+                if let Some(node) = self.target(node).await {
+                    world.stall_storage(Some(node), lasts);
+                }
+            }
             Fault::HandsOver { node } => {
                 if let Some(node) = self.target(node).await {
                     world.hand_over(node);

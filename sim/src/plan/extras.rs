@@ -76,6 +76,9 @@ pub struct Extras {
     /// Clients of names rename files that are open by an older name, or that are about to be deleted.
     #[serde(default)]
     pub renames_in_use: bool,
+    /// Each host has a cache of the storage, as with CephFS. Only with `fencing = "storage"`.
+    #[serde(default)]
+    pub host_caches: bool,
     /// If set, nodes decide alone in directories that no other node uses, and do not ask for a directory again for
     /// that time after another node needed it. Clients open many files without asking for a handle that survives.
     #[serde(default, with = "words::time_or_none")]
@@ -117,6 +120,7 @@ impl Extras {
             impatient: false,
             new_names: false,
             renames_in_use: false,
+            host_caches: false,
             delegation: None,
         }
     }

@@ -171,6 +171,14 @@ pub enum Fault {
         #[serde(with = "words::time")]
         lasts: Duration,
     },
+    /// For a while, the storage calls of a node or of all nodes hang. Then they are carried out, even if their process has
+    /// ended.
+    StorageStalls {
+        #[serde(with = "words::node_or_all")]
+        node: Option<Target>,
+        #[serde(with = "words::time")]
+        lasts: Duration,
+    },
     /// The process ends. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
         node: Target,
@@ -288,6 +296,7 @@ impl Fault {
             | Fault::AppliesLate { node: Target::Node(node), .. }
             | Fault::SlowTasks { node: Target::Node(node), .. }
             | Fault::StorageLost { node: Some(Target::Node(node)), .. }
+            | Fault::StorageStalls { node: Some(Target::Node(node)), .. }
             | Fault::Crash { node: Target::Node(node), .. }
             | Fault::Stop { node: Target::Node(node), .. }
             | Fault::DiskStalls { node: Target::Node(node), .. }

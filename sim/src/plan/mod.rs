@@ -15,6 +15,7 @@ mod situations;
 mod smaller;
 mod stops;
 mod storage_losses;
+mod storage_trouble;
 mod words;
 
 use std::time::Duration;
@@ -191,6 +192,9 @@ impl Plan {
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
             plan.wait_after_breaks();
         }
+        if planted.is_none() {
+            plan.add_storage_trouble();
+        }
         plan.faults.sort_by_key(|(at, _)| *at);
         plan
     }
@@ -298,7 +302,8 @@ impl Plan {
             Fault::Freeze { .. }
             | Fault::FreezeAtGap(_)
             | Fault::FreezeAtMark { .. }
-            | Fault::Pause { .. } => true,
+            | Fault::Pause { .. }
+            | Fault::StorageStalls { .. } => true,
             _ => false,
         };
         self.faults.retain(|(_, fault)| !stops(fault));

@@ -83,6 +83,7 @@ fn oddities(extras: &Extras) -> Vec<String> {
         (extras.impatient, "clients give up soon when they wait for a lock"),
         (extras.new_names, "removed names are not used again"),
         (extras.renames_in_use, "files are renamed while they are in use"),
+        (extras.host_caches, "each host has a cache of the storage"),
         (extras.delegation.is_some(), "nodes decide alone where no other node works"),
     ] {
         oddities.extend(is_on.then(|| what.to_owned()));
@@ -159,18 +160,31 @@ impl fmt::Display for Fault {
             Fault::LosesReplies { one_in, lasts } => {
                 write!(f, "one in {one_in} replies between nodes is lost for {}", time(*lasts))
             }
+            _ => self.fmt_storage(f),
+        }
+    }
+}
+
+impl Fault {
+    /// Formats a fault of the shared storage.
+    fn fmt_storage(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
             Fault::StorageLost { node: Some(node), volume, lasts, .. } => {
                 write!(f, "{node} does not reach volume {volume} for {}", time(*lasts))
             }
             Fault::StorageLost { node: None, volume, lasts, .. } => {
                 write!(f, "no node reaches volume {volume} for {}", time(*lasts))
             }
+            Fault::StorageStalls { node: Some(node), lasts } => {
+                write!(f, "the storage calls of {node} hang for {}", time(*lasts))
+            }
+            Fault::StorageStalls { node: None, lasts } => {
+                write!(f, "the whole storage stalls for {}", time(*lasts))
+            }
             _ => self.fmt_loss(f),
         }
     }
-}
 
-impl Fault {
     /// Formats a fault in which processes end, or disks lose something.
     fn fmt_loss(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

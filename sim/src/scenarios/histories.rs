@@ -43,8 +43,11 @@ async fn play_all(
 ) -> Result<(), WorkspaceError> {
     let plan = &around.plan;
     let recorder = &around.recorder;
-    let mut tolerances =
-        Tolerances { failures: !plan.faults.is_empty(), ..Tolerances::of_holdfast() };
+    let mut tolerances = Tolerances {
+        failures: !plan.faults.is_empty(),
+        volatile_writes: plan.has_host_caches() && !plan.faults.is_empty(),
+        ..Tolerances::of_holdfast()
+    };
     if plan.extras.delegation.is_none() {
         tolerances.deviations.remove(&Deviation::DeletionLostWithNode);
     }

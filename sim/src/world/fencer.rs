@@ -70,6 +70,7 @@ impl Fencer for SimFencer {
         let gone = || FenceError::NotMine(life, "the world is gone".to_owned());
         let world = self.world.upgrade().ok_or_else(gone)?;
         world.recorder.count("fences", 1);
+        world.note_loss(life.node.0, "is fenced");
         let second = world.plan.second_fence_takes.filter(|_| volumes == [VolumeId(2)]);
         sleep(second.unwrap_or(world.plan.fence_takes)).await;
         // Random numbers are drawn only where they are needed, so that other runs stay the same.
@@ -91,6 +92,9 @@ impl Fencer for SimFencer {
                 world.machine(life.node.0).note_cut_off(life);
                 let is_meant = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
                 for storage in world.storages.iter().filter(|storage| is_meant(&storage.id)) {
+                    if !storage.control.is_fenced(life.node, life.incarnation) {
+                        world.evict_host(life.node.0, storage);
+                    }
                     storage.control.fence(life.node, life.incarnation);
                     let volume = storage.id.0;
                     world.recorder.fault(format!("volume {volume} refuses {life:?} from now on"));

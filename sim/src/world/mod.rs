@@ -17,6 +17,7 @@ mod reply_faults;
 mod state_diff;
 mod storage;
 mod storage_paths;
+mod storage_stalls;
 mod supervisor;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use holdfast_cluster::command::NodeLife;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::handle::Cluster;
+use holdfast_proto::types::NodeId;
 use madsim::runtime::Handle;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -43,6 +45,7 @@ pub use network::Network;
 pub use reply_faults::ReplyFaults;
 pub use storage::Storage;
 pub use storage_paths::PathLoss;
+use storage_stalls::StorageStalls;
 use supervisor::Task;
 
 /// The world. All of its parts share it.
@@ -56,6 +59,7 @@ pub struct World {
     pub delays: Delays,
     pub reply_faults: ReplyFaults,
     pub storages: Vec<Storage>,
+    storage_stalls: StorageStalls,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a part of its log: how many times to skip, how long after that, and how
@@ -91,6 +95,7 @@ impl World {
                 at_removal: Mutex::default(),
                 machines,
                 storages,
+                storage_stalls: StorageStalls::default(),
                 disk_troubles: Mutex::default(),
                 tasks,
                 random: Mutex::new(SimRandom::new(plan.seed ^ 0xfa17)),
@@ -131,12 +136,22 @@ impl World {
         if !machine.stop(&self.handle, power) {
             return;
         }
+        if power {
+            self.lose_host_cache(number);
+        }
         machine.clock.go_on();
         self.freezer.forget(number);
         self.recorder.fault(format!("node {number} ends, power {power}, back after {down:?}"));
         self.recorder.count("crashes", 1);
         // The supervisor exists as long as the world.
         let _ = self.tasks.send(Task::Start { node: number, after: down });
+    }
+
+    /// Records that the cluster gives up a node's process, if no fault of the plan is a reason for that.
+    fn note_loss(&self, number: u64, how: &'static str) {
+        if self.plan.only_stalls_storage() {
+            self.recorder.record(Event::LostDuringStall { node: NodeId(number), how });
+        }
     }
 
     /// Asks a node to end in order. It restarts after `down`.
@@ -200,6 +215,7 @@ impl World {
             self.recorder.count("pauses", 1);
             self.handle.pause(machine.id());
             machine.clock.pause();
+            self.silence_host(number, lasts);
             let _ = self.tasks.send(Task::Thaw { node: number, since, after: lasts });
         }
     }
@@ -239,6 +255,7 @@ impl World {
         self.reply_faults.disarm();
         self.mend_disks();
         self.storages.iter().for_each(Storage::mend);
+        self.storage_stalls.end();
         for machine in &self.machines {
             self.thaw(machine.number);
         }

@@ -1,17 +1,18 @@
 //! The storage that all nodes share. Each volume has a host of its own. Operations that were sent to it are
 //! carried out even if their sender has ended. Every request and every effect is recorded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::NodeLife;
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::sometimes;
-use holdfast_proto::types::{FileTime, OpenId, VolumeId};
+use holdfast_proto::types::{FileTime, NodeId, OpenId, VolumeId};
 use holdfast_server::vfs::memory::{
     Apply, Dropped, Latency, MemoryVolume, Observer, Operation, Queued, StorageControl, Submitted,
     World as StorageWorld,
@@ -19,6 +20,7 @@ use holdfast_server::vfs::memory::{
 use holdfast_server::vfs::{Issuer, VfsError};
 use madsim::runtime::Handle;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::storage_paths::StoragePaths;
@@ -82,14 +84,18 @@ pub fn make(
     let paths = Arc::new(StoragePaths::new(plan.seed ^ id.0));
     let watched = Watched {
         id,
-        inner: queued,
+        inner: Arc::new(queued),
         recorder: recorder.clone(),
         world,
         opened: Mutex::default(),
+        recalls: Arc::default(),
         paths: Arc::clone(&paths),
     };
     let volume = MemoryVolume::in_world(id, CAPACITY, Arc::new(watched));
     let control = volume.control();
+    if plan.has_host_caches() {
+        control.enable_host_caches();
+    }
     control.observe(Arc::new(Effects { id, recorder: recorder.clone() }));
     Storage { id, volume, control, mended, paths }
 }
@@ -97,12 +103,36 @@ pub fn make(
 /// The queue of the storage, which records every request.
 struct Watched {
     id: VolumeId,
-    inner: Queued,
+    inner: Arc<Queued>,
     recorder: Arc<SharedRecorder>,
     world: Weak<World>,
     /// Opens that had a file descriptor, with their generations.
     opened: Mutex<BTreeSet<(OpenId, u64)>>,
+    /// For operations that are not answered yet, by their numbers: the hosts from which they have recalled something.
+    recalls: Arc<Mutex<BTreeMap<u64, BTreeSet<NodeId>>>>,
     paths: Arc<StoragePaths>,
+}
+
+impl Watched {
+    /// Passes an operation to the storage, after the end of a stall if there is one.
+    fn send(&self, submitted: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+        let node = submitted.by.node.0;
+        let Some(world) = self.world.upgrade().filter(|world| world.is_storage_stalled(node))
+        else {
+            return self.inner.submit(submitted, apply);
+        };
+        let (answer, answered) = oneshot::channel();
+        let queue = Arc::clone(&self.inner);
+        let submitted = submitted.clone();
+        Arc::clone(&world).on_the_outside(async move {
+            world.outwait_stall(node).await;
+            queue.submit(&submitted, apply).await;
+            // If the issuer is gone, nothing needs the result.
+            let _ = answer.send(());
+        });
+        // The sender is dropped only with the world.
+        Box::pin(answered.map(drop))
+    }
 }
 
 impl StorageWorld for Watched {
@@ -129,11 +159,17 @@ impl StorageWorld for Watched {
             let (number, op) = (submitted.number, op(&submitted.operation));
             self.recorder.record(Event::Submitted { number, by, op, lease_held, excused });
         }
-        let answered = self.inner.submit(submitted, apply);
+        let answered = self.send(submitted, apply);
+        let volume = self.id;
+        let recalls = Arc::clone(&self.recalls);
         let (world, submitted) = (self.world.clone(), submitted.clone());
         let paths = Arc::clone(&self.paths);
         Box::pin(async move {
             answered.await;
+            let recalled = recalls.lock().remove(&submitted.number);
+            if let (Some(hosts), Some(world)) = (recalled, world.upgrade()) {
+                world.outwait_recall(volume, hosts).await;
+            }
             if let Some(timeout) = paths.lose_answer(&submitted) {
                 sleep(timeout).await;
             }
@@ -144,6 +180,10 @@ impl StorageWorld for Watched {
     fn fault(&self, submitted: &Submitted) -> Option<VfsError> {
         let is_lost = self.paths.loses_request(submitted);
         is_lost.then_some(VfsError::Unavailable).or_else(|| self.inner.fault(submitted))
+    }
+
+    fn recalled(&self, submitted: &Submitted, hosts: BTreeSet<NodeId>) {
+        self.recalls.lock().insert(submitted.number, hosts);
     }
 
     fn loses_answer(&self, submitted: &Submitted) -> bool {

@@ -63,6 +63,7 @@ pub async fn run(world: Weak<World>, mut tasks: mpsc::UnboundedReceiver<Task>) {
                     }
                     world.recorder.fault(format!("node {node} ended itself: {why}"));
                     world.recorder.count("ended_themselves", 1);
+                    world.note_loss(node, "has ended itself");
                     let down = world.machine(node).down_in_order().unwrap_or(AGAIN_AFTER);
                     world.crash(node, false, down);
                 }

@@ -1,0 +1,77 @@
+//! Runs on storage that behaves like a cluster file system: it has a cache on each host, and it stalls.
+
+use std::time::Duration;
+
+use holdfast_cluster::disk::sim::SimRandom;
+
+use super::extras::{LONG, millis};
+use super::{Fault, Fencing, Plan};
+
+/// When a stall begins at the earliest. Clients have their opens by then.
+const FIRST_STALL: Duration = Duration::from_millis(2_500);
+
+impl Plan {
+    /// Chooses the kind of storage and its faults. Uses random numbers of its own.
+    pub(super) fn add_storage_trouble(&mut self) {
+        let random = &mut SimRandom::new(self.seed ^ 0x00ce_9f50);
+        // Where time alone fences, the storage must be fast.
+        if self.nodes == 1 || self.fencing == Fencing::Time {
+            return;
+        }
+        self.extras.host_caches = random.percent(60) && self.fencing == Fencing::Storage;
+        let needs_its_faults =
+            self.has_updates() || self.faults.iter().any(|(_, fault)| fault.loses_log());
+        if self.faulty >= LONG || needs_its_faults {
+            return;
+        }
+        match random.below(100) {
+            0..8 => self.stall_whole_storage(random),
+            8..25 => {
+                let times = 1 + random.below(3);
+                let stalls = self.scattered(random, times, |random| Fault::StorageStalls {
+                    node: random.percent(70).then(|| self.some_node(random)),
+                    lasts: millis(random, 300, 9_000),
+                });
+                self.faults.extend(stalls);
+            }
+            _ => {}
+        }
+    }
+
+    /// The storage stalls for all nodes while clients write and lock one file. Nothing else fails.
+    fn stall_whole_storage(&mut self, random: &mut SimRandom) {
+        let longest = [12_000, 12_000, 35_000, 70_000][random.below(4) as usize];
+        let lasts = millis(random, 6_000, longest);
+        let at = FIRST_STALL + millis(random, 0, 2_000);
+        self.faults = vec![(at, Fault::StorageStalls { node: None, lasts })];
+        self.faulty = at + lasts + Duration::from_secs(3);
+        self.log_disk.slow_percent = 0;
+        self.workload.files = 1;
+        self.workload.lock = self.workload.lock.max(10);
+        self.slow_storage = self.slow_storage.min(Duration::from_millis(400));
+    }
+
+    /// True if each host has a cache of its own. Nodes that fence each other by a signal share one host.
+    pub fn has_host_caches(&self) -> bool {
+        self.extras.host_caches && self.fencing == Fencing::Storage
+    }
+
+    /// True if the only faults are stalls of the whole storage, against which no fence helps.
+    pub fn only_stalls_storage(&self) -> bool {
+        let is_stall = |fault: &Fault| matches!(fault, Fault::StorageStalls { node: None, .. });
+        !self.faults.is_empty() && self.faults.iter().all(|(_, fault)| is_stall(fault))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_plans_have_caches_and_some_only_stall_the_storage() {
+        let plans: Vec<Plan> = (0..400).map(|seed| Plan::of(seed, None)).collect();
+        let caches = plans.iter().filter(|plan| plan.has_host_caches()).count();
+        let stalls = plans.iter().filter(|plan| plan.only_stalls_storage()).count();
+        assert!((60..=140).contains(&caches) && stalls >= 10, "{caches} and {stalls}");
+    }
+}
