@@ -7,7 +7,7 @@ use super::{Features, Generator, Topology};
 use crate::history::{Command, HandleState, Step};
 use crate::operation::{
     Caching, ClientId, Durability, FileKind, HandleId, HandleOperation, LeaseNumber, LockRequest,
-    OpenRequest, Range,
+    OpenRequest, Operation, Range,
 };
 use crate::path::{Name, Path};
 
@@ -77,6 +77,8 @@ pub(super) struct Profile {
     pub pause_percent: u8,
     /// How likely a client deals with a break or a lost open before the next command.
     pub prompt_percent: u8,
+    /// How likely a client opens a path while a request about it waits.
+    interference_percent: u8,
     pub home_node: u8,
     pub home_node_percent: u8,
     /// Clients stay with one node and with plain files, for which a cluster may have a faster way.
@@ -123,6 +125,7 @@ impl Profile {
             upper_case_percent: pick([0, 0, 40]),
             pause_percent: pick([0, 0, 10]),
             prompt_percent: pick([25, 60, 95]),
+            interference_percent: pick([0, 40, 70]),
             home_node_percent: if favours_one_node { 95 } else { pick([0, 0, 75]) },
             favours_one_node,
             home_node: random.u8(..topology.nodes),
@@ -181,11 +184,15 @@ impl Generator<'_> {
     }
 
     fn open(&mut self, client: ClientId, kind: FileKind) -> Option<Command> {
+        let path = self.path_to_open(kind);
+        self.open_path(client, path, kind)
+    }
+
+    fn open_path(&mut self, client: ClientId, path: Path, kind: FileKind) -> Option<Command> {
         if self.clients.handles.len() >= OPENS_MAX {
             return None;
         }
         let handle = self.new_handle();
-        let path = self.path_to_open(kind);
         let mut access = AccessMask::NONE;
         for (right, percent) in
             [(AccessMask::READ_DATA, 75), (AccessMask::WRITE_DATA, 60), (AccessMask::DELETE, 45)]
@@ -217,6 +224,24 @@ impl Generator<'_> {
             path,
         };
         Some(Command::Open(handle, request))
+    }
+
+    /// A path that a waiting request has examined, and that may be out of date when the request goes on.
+    fn contested_path(&mut self) -> Option<Path> {
+        let paths = self.clients.requests.values().filter_map(|(_, operation)| match operation {
+            Operation::Open(_, request) => Some(request.path.clone()),
+            Operation::OnHandle(_, HandleOperation::Rename { to, .. }) => Some(to.clone()),
+            _ => None,
+        });
+        self.random.choice(paths.collect::<Vec<_>>())
+    }
+
+    /// Perhaps an open that gets in the way of a waiting request.
+    pub(super) fn interference(&mut self) -> Option<(ClientId, Command)> {
+        let path =
+            self.contested_path().filter(|_| self.percent(self.profile.interference_percent))?;
+        let client = self.random.choice(self.clients.connected.iter().copied())?;
+        Some((client, self.open_path(client, path, FileKind::File)?))
     }
 
     fn path_to_open(&mut self, kind: FileKind) -> Path {

@@ -149,7 +149,8 @@ impl Generator<'_> {
                 continue;
             }
             let Some((client, command)) = self
-                .reaction()
+                .interference()
+                .or_else(|| self.reaction())
                 .or_else(|| self.any_command())
                 .filter(|(_, command)| self.has_room_for(command))
             else {
