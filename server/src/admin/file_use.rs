@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::{NameKey, State, Wait, WaitOn};
-use holdfast_proto::types::{FileKey, Sid};
+use holdfast_proto::types::{FileKey, FoldedName, NodeId, Sid};
 
 use super::files::{file_of, is_meant, names};
 use super::pb;
+use crate::node::open_files::is_suspected;
 
 /// Names of users by their SIDs, and addresses of clients by session.
 type Known<'a> = (&'a BTreeMap<Sid, &'a str>, &'a BTreeMap<u64, String>);
@@ -22,6 +23,7 @@ pub(super) fn explain(
     let known = (&users, addresses);
     let meant = pb::ListFilesRequest { below: path.to_owned(), ..pb::ListFilesRequest::default() };
     let depth = path.trim_matches('/').matches('/').count();
+    let blocked_by = suspected_holder(state, path).map_or(0, |node| node.0);
     let mut files = Vec::new();
     for (key, file) in state.files() {
         let shown = file.opens().map(|open| (open, file_of(state, known, key, open)));
@@ -35,9 +37,26 @@ pub(super) fn explain(
             waiters: waiters(state, known, key, &NameKey::of(&first.place)),
             changing: file.duty().is_some() || file.is_overwritten(),
             holders: shown.into_iter().map(|(_, shown)| holder(shown)).collect(),
+            blocked_by,
         });
     }
+    if files.is_empty() && blocked_by != 0 {
+        files.push(pb::FileUse { path: path.to_owned(), blocked_by, ..pb::FileUse::default() });
+    }
     files
+}
+
+/// The node that does not answer, and to which the directory of a file is delegated. `path` begins with a share.
+fn suspected_holder(state: &State, path: &str) -> Option<NodeId> {
+    let (share, below) = path.trim_matches('/').split_once('/')?;
+    let share = &state.share_by_name(share)?.settings;
+    let parent = below.rsplit_once('/').map_or("", |(parent, _)| parent);
+    let directory = format!("{}/{parent}", share.path.trim_matches('/'));
+    let directory = FoldedName::new(directory.trim_matches('/'));
+    let (_, delegation) = state.delegations().find(|(key, delegation)| {
+        key.volume == share.volume && FoldedName::new(&delegation.place.path) == directory
+    })?;
+    Some(delegation.holder.node).filter(|node| is_suspected(state, *node))
 }
 
 fn holder(shown: pb::OpenFile) -> pb::FileHolder {
@@ -83,6 +102,7 @@ fn what((users, addresses): Known<'_>, command: &Command) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_cluster::command::Place;
     use holdfast_cluster::handle::Cluster;
     use holdfast_proto::msg::CreateRequest;
     use holdfast_proto::types::{
@@ -116,5 +136,23 @@ mod tests {
         assert_eq!((holder.caches.as_str(), &holder.r#break), ("RWH", &None));
         assert!(explain(&cluster.state(), &addresses, "data").is_empty());
         assert!(found[0].waiters.is_empty() && !found[0].changing);
+    }
+
+    #[tokio::test]
+    async fn a_suspected_node_blocks_the_files_of_its_delegated_directory() {
+        let volume = Arc::new(MemoryVolume::new(VolumeId(1)));
+        let (_node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume as _)]));
+        let life = cluster.life();
+        let key = |file| FileKey { volume: VolumeId(1), file };
+        let place = Place { parent: key(1), ancestors: Vec::new(), path: "Sales".to_owned() };
+        cluster.submit(Command::Delegate { dir: key(2), place }).await.unwrap();
+        let blockers = |path| -> Vec<u64> {
+            let files = explain(&cluster.state(), &BTreeMap::new(), path);
+            files.iter().map(|file| file.blocked_by).collect()
+        };
+        assert!(blockers("data/sales/plan").is_empty());
+        cluster.submit(Command::SuspectNode { life, fencer: life.node }).await.unwrap();
+        assert_eq!(blockers("data/sales/plan"), [life.node.0]);
+        assert!(blockers("data/sales/old/plan").is_empty() && blockers("data/plan").is_empty());
     }
 }

@@ -36,6 +36,7 @@ use crate::doctor::network::PathLimits;
 use crate::host::certificates::Validity;
 use crate::host::fence::FenceLog;
 use crate::metrics::Counts;
+use crate::node::open_files::SuspectedHolders;
 use crate::node::{Node, open_files};
 use crate::vfs::VolumePath;
 
@@ -561,7 +562,7 @@ impl Admin for AdminService {
         if let (Some(Membership { node, cluster, .. }), None) =
             (self.membership.get(), reading.as_of)
         {
-            open_files::gather(node).await.map_err(unanswered)?;
+            open_files::gather(node, SuspectedHolders::Await).await.map_err(unanswered)?;
             reading.state = cluster.state();
         }
         let as_of_micros = reading.as_of_micros();
@@ -578,7 +579,7 @@ impl Admin for AdminService {
         if let (Some(Membership { node, cluster, .. }), None) =
             (self.membership.get(), reading.as_of)
         {
-            open_files::gather(node).await.map_err(unanswered)?;
+            open_files::gather(node, SuspectedHolders::Skip).await.map_err(unanswered)?;
             reading.state = cluster.state();
         }
         let addresses = self.client_addresses(&reading).await;

@@ -54,6 +54,12 @@ fn text(file: &pb::FileUse) -> String {
     if file.changing {
         text += "  a change of the file or of its name is being carried out\n";
     }
+    if file.blocked_by != 0 {
+        text += &format!(
+            "  BLOCKED  its directory is delegated to node {}, which does not answer. Start that node, or have it fenced\n",
+            file.blocked_by
+        );
+    }
     for waiter in &file.waiters {
         let left = match waiter.left_millis {
             0 => "until the client gives up".to_owned(),
@@ -112,6 +118,7 @@ fn record_of(file: &pb::FileUse) -> Json {
         ("holders", Json::List(file.holders.iter().map(holder).collect())),
         ("waiters", Json::List(file.waiters.iter().map(waiter).collect())),
         ("changing", file.changing.into()),
+        ("blocked_by", if file.blocked_by == 0 { Json::Null } else { file.blocked_by.into() }),
     ])
 }
 
@@ -138,7 +145,7 @@ mod tests {
             path: "data/plan".to_owned(),
             holders: vec![holder],
             waiters: vec![waiter],
-            changing: false,
+            ..pb::FileUse::default()
         };
         assert_eq!(
             text(&file),

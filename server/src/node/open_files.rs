@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_proto::types::OpenId;
+use holdfast_cluster::state::{NodeStatus, State};
+use holdfast_proto::types::{NodeId, OpenId};
 use tracing::info;
 
 use crate::limits;
@@ -30,18 +31,28 @@ pub enum NotClosed {
     Unknown,
 }
 
+/// What [`gather`] does about a holder of a delegation that does not answer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SuspectedHolders {
+    /// Waits until it is back or fenced.
+    Await,
+    /// Leaves out what it has decided alone.
+    Skip,
+}
+
 /// Has all nodes record what they have decided alone, so that the replicated state shows every open in the cluster.
-pub async fn gather(node: &Node) -> Result<(), SubmitError> {
+pub async fn gather(node: &Node, suspected: SuspectedHolders) -> Result<(), SubmitError> {
     node.cluster.read_index().await?;
     let holders: Vec<_> = node.cluster.state().holders_except(node.cluster.life().node).collect();
     for (holder, dir) in holders {
         let request = PeerRequest::GiveBack { dir };
         let mut silence = PeerSilence::new(node, holder);
-        let is_held = || {
+        let is_awaited = || {
             let state = node.cluster.state();
             state.delegation(dir).is_some_and(|delegation| delegation.holder == holder)
+                && !(suspected == SuspectedHolders::Skip && is_suspected(&state, holder.node))
         };
-        while is_held() {
+        while is_awaited() {
             let what = "the return of a directory";
             if silence.ask(node, request.clone(), limits::PEER_ANSWER, what).await.is_none() {
                 tokio::time::sleep(limits::PEER_ASK_AGAIN).await;
@@ -51,10 +62,15 @@ pub async fn gather(node: &Node) -> Result<(), SubmitError> {
     Ok(())
 }
 
+/// True if a node has stopped answering, and is not fenced yet.
+pub fn is_suspected(state: &State, node: NodeId) -> bool {
+    state.node(node).is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
+}
+
 /// Closes an open for good, whichever node serves it. The client's handle becomes invalid, and data
 /// that it has cached and not written is lost.
 pub async fn close(node: &Arc<Node>, id: OpenId) -> Result<(), NotClosed> {
-    gather(node).await.map_err(|_| NotClosed::Unknown)?;
+    gather(node, SuspectedHolders::Await).await.map_err(|_| NotClosed::Unknown)?;
     info!(open = %id, "closing an open for an administrator");
     for turn in 0..TRIES {
         let state = node.cluster.state();
