@@ -68,6 +68,11 @@ impl Faults {
                     world.stall_storage(Some(node), lasts);
                 }
             }
+            Fault::MountDies { node, volume, lasts } => {
+                if let Some(node) = self.target(node).await {
+                    world.kill_mount(node, VolumeId(volume), lasts);
+                }
+            }
             Fault::HandsOver { node } => {
                 if let Some(node) = self.target(node).await {
                     world.hand_over(node);

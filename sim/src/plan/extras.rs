@@ -79,6 +79,9 @@ pub struct Extras {
     /// Each host has a cache of the storage, as with CephFS. Only with `fencing = "storage"`.
     #[serde(default)]
     pub host_caches: bool,
+    /// If set, a fence ends the mount of its node, and the host mounts the volume again after that time.
+    #[serde(default, with = "words::time_or_none")]
+    pub remount_takes: Option<Duration>,
     /// If set, nodes decide alone in directories that no other node uses, and do not ask for a directory again for
     /// that time after another node needed it. Clients open many files without asking for a handle that survives.
     #[serde(default, with = "words::time_or_none")]
@@ -121,6 +124,7 @@ impl Extras {
             new_names: false,
             renames_in_use: false,
             host_caches: false,
+            remount_takes: None,
             delegation: None,
         }
     }

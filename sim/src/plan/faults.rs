@@ -179,6 +179,14 @@ pub enum Fault {
         #[serde(with = "words::time")]
         lasts: Duration,
     },
+    /// A node's mount of a volume dies with its cache. The host mounts the volume again after this time.
+    MountDies {
+        node: Target,
+        /// Number of the volume, from 1. Without such a volume, nothing happens.
+        volume: u64,
+        #[serde(with = "words::time")]
+        lasts: Duration,
+    },
     /// The process ends. With `power`, its host loses power, and the log disk loses unsynced data.
     Crash {
         node: Target,
@@ -297,6 +305,7 @@ impl Fault {
             | Fault::SlowTasks { node: Target::Node(node), .. }
             | Fault::StorageLost { node: Some(Target::Node(node)), .. }
             | Fault::StorageStalls { node: Some(Target::Node(node)), .. }
+            | Fault::MountDies { node: Target::Node(node), .. }
             | Fault::Crash { node: Target::Node(node), .. }
             | Fault::Stop { node: Target::Node(node), .. }
             | Fault::DiskStalls { node: Target::Node(node), .. }

@@ -348,7 +348,7 @@ fn elections(random: &mut SimRandom) -> Elections {
     let election_max = draw(election_min + 20, 625);
     let [heartbeat, election_min, election_max] =
         [heartbeat, election_min, election_max].map(Duration::from_millis);
-    Elections { heartbeat, election_min, election_max }
+    Elections { heartbeat, election_min, election_max, ..Elections::default() }
 }
 
 /// Draws how long fencing takes. A signal is immediate, a fence command may take seconds. Until then the node

@@ -84,6 +84,7 @@ fn oddities(extras: &Extras) -> Vec<String> {
         (extras.new_names, "removed names are not used again"),
         (extras.renames_in_use, "files are renamed while they are in use"),
         (extras.host_caches, "each host has a cache of the storage"),
+        (extras.remount_takes.is_some(), "a fence ends the mount of its node"),
         (extras.delegation.is_some(), "nodes decide alone where no other node works"),
     ] {
         oddities.extend(is_on.then(|| what.to_owned()));
@@ -180,6 +181,9 @@ impl Fault {
             }
             Fault::StorageStalls { node: None, lasts } => {
                 write!(f, "the whole storage stalls for {}", time(*lasts))
+            }
+            Fault::MountDies { node, volume, lasts } => {
+                write!(f, "{node} loses its mount of volume {volume} for {}", time(*lasts))
             }
             _ => self.fmt_loss(f),
         }

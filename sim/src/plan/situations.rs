@@ -229,7 +229,8 @@ impl Plan {
         let random = &mut SimRandom::new(self.seed ^ 0x0051_70a9);
         if random.percent(60) {
             let [heartbeat, election_min, election_max] = [40, 120, 140].map(Duration::from_millis);
-            self.elections = Elections { heartbeat, election_min, election_max };
+            self.elections =
+                Elections { heartbeat, election_min, election_max, ..Elections::default() };
         }
         if random.percent(60) {
             self.descriptors = 1;

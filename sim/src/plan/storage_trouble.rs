@@ -1,4 +1,4 @@
-//! Runs on storage that behaves like a cluster file system: it has a cache on each host, and it stalls.
+//! Runs on storage that behaves like a cluster file system: it has a cache on each host, it stalls, and its mounts die.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ impl Plan {
             return;
         }
         self.extras.host_caches = random.percent(60) && self.fencing == Fencing::Storage;
+        if self.extras.host_caches && random.percent(70) {
+            self.extras.remount_takes = Some(millis(random, 50, 3_000));
+        }
         let needs_its_faults =
             self.has_updates() || self.faults.iter().any(|(_, fault)| fault.loses_log());
         if self.faulty >= LONG || needs_its_faults {
@@ -33,6 +36,17 @@ impl Plan {
                     lasts: millis(random, 300, 9_000),
                 });
                 self.faults.extend(stalls);
+            }
+            25..30 => self.stall_one_host(random),
+            30..70 if self.extras.host_caches => {
+                let times = 1 + random.below(4);
+                let volumes = self.volumes().count() as u64;
+                let deaths = self.scattered(random, times, |random| Fault::MountDies {
+                    node: self.some_node(random),
+                    volume: 1 + random.below(volumes),
+                    lasts: millis(random, 50, 5_000),
+                });
+                self.faults.extend(deaths);
             }
             _ => {}
         }
@@ -49,6 +63,14 @@ impl Plan {
         self.workload.files = 1;
         self.workload.lock = self.workload.lock.max(10);
         self.slow_storage = self.slow_storage.min(Duration::from_millis(400));
+    }
+
+    /// The storage calls of one host hang for so long that the others replace it.
+    fn stall_one_host(&mut self, random: &mut SimRandom) {
+        let at = FIRST_STALL + millis(random, 0, 2_000);
+        let lasts = millis(random, 12_000, 30_000);
+        self.faults.push((at, Fault::StorageStalls { node: Some(self.some_node(random)), lasts }));
+        self.faulty = self.faulty.max(at + lasts);
     }
 
     /// True if each host has a cache of its own. Nodes that fence each other by a signal share one host.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::command::Timers;
 use holdfast_cluster::disk::sim::SimLatency;
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_server::config::Timers as Elections;
+use holdfast_server::config::{StorageTimers, Timers as Elections};
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -287,6 +287,9 @@ pub struct ElectionsInFile {
     election_min: Duration,
     #[serde(with = "time")]
     election_max: Duration,
+    /// Runs have the default timers for storage.
+    #[serde(skip)]
+    storage: StorageTimers,
 }
 
 /// The fields of [`SimLatency`] for plan files.

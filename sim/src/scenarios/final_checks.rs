@@ -27,7 +27,9 @@ pub async fn wait(world: &World) {
     // Something that is left behind. Empty before the first check, none if there is nothing.
     let mut left = lets_go_soon(&world.plan).then(String::new);
     loop {
-        away.retain(|machine| !may_stay_away(machine) && !follows(machine, newest));
+        away.retain(|machine| {
+            !may_stay_away(machine) && !(follows(machine, newest) && has_storage(world, machine))
+        });
         left = left.and_then(|_| left_behind(world));
         if (away.is_empty() && left.is_none()) || world.recorder.is_over() {
             return;
@@ -52,6 +54,17 @@ fn may_stay_away(machine: &Machine) -> bool {
 fn follows(machine: &Machine, newest: u64) -> bool {
     machine.life().is_some_and(|life| {
         machine.rights(life.life) == Some((true, false)) && life.member.applied() >= newest
+    })
+}
+
+/// True if the mounts of the node work, and the log says so.
+fn has_storage(world: &World, machine: &Machine) -> bool {
+    machine.life().is_some_and(|life| {
+        let state = life.member.state();
+        let has_dead_mount =
+            world.plan.volumes().any(|volume| world.mounts.is_dead(life.life, volume));
+        !has_dead_mount
+            && state.node(life.life.node).is_some_and(|record| record.volume_troubles.is_empty())
     })
 }
 

@@ -93,7 +93,10 @@ impl Fencer for SimFencer {
                 let is_meant = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
                 for storage in world.storages.iter().filter(|storage| is_meant(&storage.id)) {
                     if !storage.control.is_fenced(life.node, life.incarnation) {
-                        world.evict_host(life.node.0, storage);
+                        match world.plan.extras.remount_takes {
+                            Some(lasts) => world.kill_mount(life.node.0, storage.id, lasts),
+                            None => world.evict_host(life.node.0, storage),
+                        }
                     }
                     storage.control.fence(life.node, life.incarnation);
                     let volume = storage.id.0;

@@ -8,6 +8,7 @@ mod disks;
 mod fencer;
 mod freezer;
 mod machine;
+mod mounts;
 mod network;
 mod node;
 mod observer;
@@ -41,6 +42,7 @@ pub use delays::Delays;
 use disks::DiskTrouble;
 pub use freezer::Freezer;
 pub use machine::Machine;
+use mounts::Mounts;
 pub use network::Network;
 pub use reply_faults::ReplyFaults;
 pub use storage::Storage;
@@ -60,6 +62,7 @@ pub struct World {
     pub reply_faults: ReplyFaults,
     pub storages: Vec<Storage>,
     storage_stalls: StorageStalls,
+    pub mounts: Mounts,
     /// A power cut that waits for a saved vote: how many votes to skip, and how long it lasts.
     at_vote: Mutex<Option<(u32, Duration)>>,
     /// A power cut that waits until a node removes a part of its log: how many times to skip, how long after that, and how
@@ -95,6 +98,7 @@ impl World {
                 at_removal: Mutex::default(),
                 machines,
                 storages,
+                mounts: Mounts::default(),
                 storage_stalls: StorageStalls::default(),
                 disk_troubles: Mutex::default(),
                 tasks,
@@ -256,6 +260,7 @@ impl World {
         self.mend_disks();
         self.storages.iter().for_each(Storage::mend);
         self.storage_stalls.end();
+        self.mounts.remount_all();
         for machine in &self.machines {
             self.thaw(machine.number);
         }

@@ -17,12 +17,14 @@ use holdfast_server::host::fence::watchdog;
 use holdfast_server::node::Node;
 use holdfast_server::tasks::incarnation::Incarnation;
 use holdfast_server::tasks::peer_responder::PeerResponder;
+use holdfast_server::tasks::storage_monitor;
 use holdfast_server::vfs::Vfs;
 use tokio::time::sleep;
 
 use super::address::{PEER_PORT, node_ip};
 use super::delays::{SlowToAnswer, Slowed};
 use super::fencer::SimFencer;
+use super::mounts::MountCheck;
 use super::random::NodeRandom;
 use super::supervisor::Task;
 use super::{Storage, World};
@@ -89,12 +91,13 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
         clock: clock.clone(),
         random: random.clone(),
         fencer: Arc::new(SimFencer::new(Arc::downgrade(world))),
-        storage: Arc::new(holdfast_cluster::ports::NoStorage),
+        storage: Arc::new(MountCheck { world: Arc::downgrade(world), host: number }),
         peer_handler: Arc::new(SlowToAnswer { inner: peers.clone(), world: Arc::downgrade(world) }),
     };
     let started = Member::start(config(world, number, boot), ports).await?;
     let member = started.node;
     machine.joined(member.clone());
+    world.bind_mounts(member.life());
     let volume = |storage: &Storage| -> (VolumeId, Arc<dyn Vfs>) {
         (storage.id, Arc::new(storage.volume.clone()))
     };
@@ -104,7 +107,10 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
     let node = Arc::new(Node::new(cluster, volumes, clock.clone(), random, world.plan.descriptors));
     let operations = node.gate.operations();
     let address = SocketAddr::new(node_ip(number), SMB_PORT);
-    let incarnation = Incarnation::begin(node, &peers, started.effects, &[address], None);
+    let incarnation = Incarnation::begin(node.clone(), &peers, started.effects, &[address], None);
+    if world.plan.planted.is_none() {
+        tokio::spawn(storage_monitor::run(node.clone()));
+    }
     let lease = member.node_lease().clone();
     let doomed = async {
         loop {
@@ -117,17 +123,19 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
     };
     tokio::pin!(doomed);
     let asked_to_end = machine.asked_to_end();
-    tokio::select! {
+    let has_storage = tokio::select! {
         biased;
         doom = &mut doomed => return Ok(doom),
         halted = member.halted() => return Ok(halted),
-        () = asked_to_end.wait() => {}
-    }
+        () = asked_to_end.wait() => true,
+        () = node.storage.lost() => false,
+    };
     // The watchdog is a process of its own, and looks on.
     tokio::select! {
         biased;
         doom = doomed => Ok(doom),
-        () = incarnation.end(&member) => Ok("it was asked to".to_owned()),
+        () = incarnation.end(&member), if has_storage => Ok("it was asked to".to_owned()),
+        () = incarnation.end_without_storage(&member), if !has_storage => Ok("its mount is dead".to_owned()),
     }
 }
 

@@ -114,6 +114,11 @@ struct Watched {
 }
 
 impl Watched {
+    fn is_mount_dead(&self, submitted: &Submitted) -> bool {
+        let life = by(self.id, submitted.by).life;
+        self.world.upgrade().is_some_and(|world| world.mounts.is_dead(life, self.id))
+    }
+
     /// Passes an operation to the storage, after the end of a stall if there is one.
     fn send(&self, submitted: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
         let node = submitted.by.node.0;
@@ -146,7 +151,7 @@ impl StorageWorld for Watched {
         {
             self.recorder.count("descriptors_opened_again", 1);
         }
-        if let Some(world) = self.world.upgrade() {
+        if let Some(world) = self.world.upgrade().filter(|_| is_judged(submitted)) {
             let by = by(self.id, submitted.by);
             let node = by.life.node.0;
             let rights = match node {
@@ -178,6 +183,14 @@ impl StorageWorld for Watched {
     }
 
     fn fault(&self, submitted: &Submitted) -> Option<VfsError> {
+        if self.is_mount_dead(submitted) {
+            return Some(match submitted.operation {
+                Operation::Probe => {
+                    VfsError::Io { operation: "probe", reason: "the mount is dead".to_owned() }
+                }
+                _ => VfsError::Unavailable,
+            });
+        }
         let is_lost = self.paths.loses_request(submitted);
         is_lost.then_some(VfsError::Unavailable).or_else(|| self.inner.fault(submitted))
     }
@@ -189,7 +202,7 @@ impl StorageWorld for Watched {
     fn loses_answer(&self, submitted: &Submitted) -> bool {
         let is_lost = self.paths.has_lost_answer(submitted);
         self.recorder.count("storage_answers_lost", u64::from(is_lost));
-        is_lost
+        is_lost || is_judged(submitted) && self.is_mount_dead(submitted)
     }
 }
 
@@ -201,12 +214,18 @@ struct Effects {
 
 impl Observer for Effects {
     fn applied(&self, submitted: &Submitted, result: Result<(), &VfsError>, _at: FileTime) {
+        if !is_judged(submitted) {
+            return;
+        }
         let (number, by, op) =
             (submitted.number, by(self.id, submitted.by), op(&submitted.operation));
         self.recorder.record(Event::Applied { number, by, op, ok: result.is_ok() });
     }
 
     fn dropped(&self, submitted: &Submitted, why: Dropped, _at: FileTime) {
+        if !is_judged(submitted) {
+            return;
+        }
         let why = match why {
             Dropped::Fenced => {
                 sometimes!("zombie_is_refused_by_the_storage");
@@ -222,6 +241,11 @@ impl Observer for Effects {
             why,
         });
     }
+}
+
+/// False for probes, which touch nothing that a client can see.
+fn is_judged(submitted: &Submitted) -> bool {
+    submitted.operation != Operation::Probe
 }
 
 fn by(volume: VolumeId, issuer: Issuer) -> By {

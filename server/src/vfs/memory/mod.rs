@@ -30,8 +30,8 @@ use parking_lot::Mutex;
 
 use super::{
     DirRef, Entry, FileRef, FileStat, IntentMark, Issuer, Marked, Named, NewNode, OpenAccess,
-    Removed, RenameMode, Renamed, Resolved, Staged, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
-    VolumePath, VolumeStatistics,
+    ProbeDepth, Removed, RenameMode, Renamed, Resolved, Staged, StorageLock, Vfs, VfsError,
+    VfsFile, VfsResult, VolumePath, VolumeStatistics,
 };
 use file::MemoryFile;
 pub use queued::{Faults, Latency, Queued, StorageClock, StorageService};
@@ -285,6 +285,10 @@ impl Vfs for MemoryVolume {
         let name = super::name_rules::TRIAL_FOLDER.to_owned();
         let operation = Operation::Create { dir: state::key_in(self.id, tree::ROOT), name };
         self.submit(by, operation, |state, at| state.trial_folder(at)).await
+    }
+
+    async fn probe(&self, by: Issuer, _depth: ProbeDepth) -> VfsResult<()> {
+        self.submit(by, Operation::Probe, |_, _| Ok(())).await
     }
 
     async fn statistics(&self, by: Issuer) -> VfsResult<VolumeStatistics> {

@@ -20,6 +20,8 @@ use crate::vfs::{IntentMark, Issuer, VfsError};
 pub enum Operation {
     /// Reads names or metadata.
     Look,
+    /// Tests whether the storage answers.
+    Probe,
     /// Opens a descriptor.
     Open {
         /// The object.
@@ -141,13 +143,19 @@ pub enum Operation {
 impl Operation {
     /// True if the operation changes something that others can see.
     pub fn is_change(&self) -> bool {
-        !matches!(self, Operation::Look | Operation::Open { .. } | Operation::Read { .. })
+        !matches!(
+            self,
+            Operation::Look | Operation::Probe | Operation::Open { .. } | Operation::Read { .. }
+        )
     }
 
     /// The files and directories that the operation names.
     pub(super) fn objects(&self) -> Vec<FileKey> {
         match self {
-            Operation::Look | Operation::Stage { .. } | Operation::Discard { .. } => Vec::new(),
+            Operation::Look
+            | Operation::Probe
+            | Operation::Stage { .. }
+            | Operation::Discard { .. } => Vec::new(),
             Operation::Open { key }
             | Operation::Read { key, .. }
             | Operation::Write { key, .. }

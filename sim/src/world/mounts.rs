@@ -1,0 +1,95 @@
+//! The mount of each volume on each host. A mount dies by itself or by a fence, and is replaced some time later. An
+//! incarnation keeps the mounts that its process has opened, so their death is final for it.
+
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+use holdfast_cluster::command::{NodeLife, VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::ports::StorageCheck;
+use holdfast_proto::types::VolumeId;
+use parking_lot::Mutex;
+
+use super::World;
+use crate::event::At;
+
+#[derive(Default)]
+pub struct Mounts {
+    by_host: Mutex<BTreeMap<(u64, VolumeId), Mount>>,
+    /// The generation of the mount that each incarnation uses.
+    by_life: Mutex<BTreeMap<(NodeLife, VolumeId), u64>>,
+}
+
+#[derive(Default)]
+struct Mount {
+    /// How often the mount has died.
+    generation: u64,
+    /// When the volume is mounted again.
+    missing_until: At,
+    /// The generation that the host's process has opened.
+    opened: u64,
+}
+
+impl Mounts {
+    /// Mounts every volume that is missing.
+    pub fn remount_all(&self) {
+        self.by_host.lock().values_mut().for_each(|mount| mount.missing_until = At::ZERO);
+    }
+
+    /// True if the mount through which an incarnation uses a volume has died.
+    pub fn is_dead(&self, life: NodeLife, volume: VolumeId) -> bool {
+        let used = self.by_life.lock().get(&(life, volume)).copied();
+        let present = self.by_host.lock().get(&(life.node.0, volume)).map(|it| it.generation);
+        used != present && used.is_some()
+    }
+}
+
+impl World {
+    /// Ends a mount with its cache. The host mounts the volume again after `lasts`.
+    pub fn kill_mount(&self, host: u64, volume: VolumeId, lasts: Duration) {
+        let Some(storage) = self.storages.iter().find(|storage| storage.id == volume) else {
+            return;
+        };
+        self.recorder
+            .fault(format!("node {host} loses its mount of volume {} for {lasts:?}", volume.0));
+        self.recorder.count("mounts_lost", 1);
+        self.evict_host(host, storage);
+        let mut mounts = self.mounts.by_host.lock();
+        let mount = mounts.entry((host, volume)).or_default();
+        mount.generation += 1;
+        mount.missing_until = mount.missing_until.max(self.recorder.now() + lasts);
+    }
+
+    /// Binds an incarnation that has just joined to the mounts of its process.
+    pub(super) fn bind_mounts(&self, life: NodeLife) {
+        let mut mounts = self.mounts.by_host.lock();
+        for volume in self.plan.volumes() {
+            let opened = mounts.entry((life.node.0, volume)).or_default().opened;
+            self.mounts.by_life.lock().insert((life, volume), opened);
+        }
+    }
+}
+
+/// Opens the volumes of a process that has not joined yet.
+pub struct MountCheck {
+    pub world: Weak<World>,
+    pub host: u64,
+}
+
+impl StorageCheck for MountCheck {
+    fn troubles(&self) -> Vec<VolumeTrouble> {
+        let Some(world) = self.world.upgrade() else { return Vec::new() };
+        let mut mounts = world.mounts.by_host.lock();
+        let mut troubles = Vec::new();
+        for volume in world.plan.volumes() {
+            let mount = mounts.entry((self.host, volume)).or_default();
+            if mount.missing_until > world.recorder.now() {
+                let why = "it is not mounted".to_owned();
+                troubles.push(VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, why });
+            } else {
+                mount.opened = mount.generation;
+            }
+        }
+        troubles
+    }
+}
