@@ -47,19 +47,29 @@ pub enum Unpassed {
 /// [`WITHDRAW_AFTER`], or if the client cancels the request.
 pub async fn pass(ctx: &RequestContext, barrier: &Barrier) -> Result<(), Unpassed> {
     gap::pass(Gap::GrantToBarrier).await;
-    if planted::is(PlantedBug::NoGrantBarrier) {
-        return Ok(());
-    }
-    let asked: FuturesUnordered<_> =
-        barrier.nodes.iter().map(|life| pass_node(&ctx.node, *life, barrier)).collect();
     tokio::select! {
         biased;
-        passed = asked.try_collect::<Vec<()>>() => passed.map(drop),
+        passed = pass_all_nodes(&ctx.node, barrier) => passed,
         () = cancelled(ctx) => {
             sometimes!("barrier_ends_with_a_cancel");
             Err(Unpassed::Cancelled)
         }
     }
+}
+
+/// Like [`pass`], for a change that a CANCEL must not undo.
+pub async fn pass_despite_cancel(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    gap::pass(Gap::GrantToBarrier).await;
+    pass_all_nodes(node, barrier).await
+}
+
+async fn pass_all_nodes(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    if planted::is(PlantedBug::NoGrantBarrier) {
+        return Ok(());
+    }
+    let asked: FuturesUnordered<_> =
+        barrier.nodes.iter().map(|life| pass_node(node, *life, barrier)).collect();
+    asked.try_collect::<Vec<()>>().await.map(drop)
 }
 
 /// Waits for a CANCEL. A lost connection does not count: the client may reconnect to the open that

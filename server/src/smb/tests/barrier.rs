@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::info::file::FileDispositionInformation;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{
@@ -19,6 +21,7 @@ use crate::node::opens::gate::{Io, Permit};
 use crate::ports::Cluster;
 use crate::smb::testing;
 use crate::smb::testing::{PASSWORD, USER, WireClient};
+use crate::smb::tests::info::{encoded, set};
 use crate::smb::tests::{lock, node, open, open_file};
 
 const SOON: Duration = Duration::from_secs(3);
@@ -55,7 +58,7 @@ fn leased() -> CreateRequest {
 }
 
 /// Sends a request, and cancels it as soon as the interim response comes.
-async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
+async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
     let request = request.into();
     let header = client.header(request.opcode());
     client.send(vec![(header, request)]).await;
@@ -64,8 +67,29 @@ async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Hea
     let mut cancel = interim;
     (cancel.command, cancel.flags) = (Opcode::CANCEL, HeaderFlags::ASYNC_COMMAND);
     client.send(vec![(cancel, CancelRequest.into())]).await;
+}
+
+/// The response to a request that is cancelled.
+async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
+    send_and_cancel(client, request).await;
     let answer = timeout(SOON, client.receive()).await.expect("CANCEL is heard");
     answer.expect("an answer")
+}
+
+#[tokio::test]
+async fn a_deletion_that_others_have_seen_is_not_cancelled() {
+    let (node, _cluster) = node();
+    let (mut other, permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let information = FileDispositionInformation { delete_pending: true };
+    let request = set(file, FileInformationClass::DISPOSITION, encoded(&information));
+    send_and_cancel(&mut client, request).await;
+    let (header, _) = other.call(open("f")).await;
+    assert_eq!(header.status, NtStatus::DELETE_PENDING);
+    drop(permit);
+    let (header, _) = client.receive().await.expect("a response");
+    assert_eq!(header.status, NtStatus::SUCCESS);
 }
 
 #[tokio::test]

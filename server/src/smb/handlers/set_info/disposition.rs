@@ -10,7 +10,6 @@ use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::need;
 use crate::node::caching::barrier;
-use crate::node::caching::barrier::Unpassed;
 use crate::node::duties;
 use crate::node::opens::descriptors;
 use crate::node::opens::gate::Io;
@@ -58,17 +57,15 @@ async fn set_pending(
     match settle(&ctx.node, &ctx.pending, command).await? {
         Settled::Refused(refusal) => return Err(refusal.into()),
         Settled::Decided(Outcome::DeletePendingSet { barrier, changed }) => {
-            if let Err(why) = barrier::pass(ctx, &barrier).await {
+            // Other requests may have got DELETE_PENDING already, so it is too late for a CANCEL ([MS-SMB2] 3.3.5.16).
+            if barrier::pass_despite_cancel(&ctx.node, &barrier).await.is_err() {
                 // A deletion that not every node knows must not take effect, so the old value is
                 // restored.
                 if changed {
                     let undo = Command::SetDeletePending { open: open.open, pending: !pending };
                     ctx.node.cluster.submit(undo).await?;
                 }
-                return Err(match why {
-                    Unpassed::HeldUp => Failure::NotReady,
-                    Unpassed::Cancelled => NtStatus::CANCELLED.into(),
-                });
+                return Err(Failure::NotReady);
             }
         }
         Settled::Decided(_) => {}
