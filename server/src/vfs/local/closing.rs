@@ -114,6 +114,11 @@ pub(super) fn is_temporary_name(name: &str) -> bool {
 }
 
 impl StorageFd {
+    /// Takes over another descriptor of the same file system.
+    pub(super) fn adopt_sibling(&self, fd: OwnedFd) -> StorageFd {
+        StorageFd { fd: Some(fd), queue: Arc::clone(&self.queue) }
+    }
+
     /// Closes the descriptor on this thread. Only for the `Drop` of its owner, which knows that this cannot block.
     pub(super) fn close_in_place(&mut self) {
         self.fd = None;

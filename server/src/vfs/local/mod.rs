@@ -70,7 +70,7 @@ use errno::on;
 use file::LocalFile;
 use name_cache::Missing;
 use names::OwnedNamed;
-pub use pool::{BLOCKING_THREADS_MAX, CALLS_MAX};
+pub use pool::BLOCKING_THREADS_MAX;
 pub use refusal::VolumeRefusal;
 use snapshots::Snapshots;
 use sync_group::{SyncGroup, sync_failed};

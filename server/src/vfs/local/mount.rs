@@ -7,13 +7,15 @@
 
 use std::cell::Cell;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::OnceLock;
 
 use holdfast_proto::types::NodeId;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
+use super::closing::{CloseQueues, StorageFd};
+use super::target::Target;
 use super::volume::{FILE_MODE, beneath, retry};
 use crate::vfs::name_rules::STAGING_FOLDER;
 use crate::vfs::{ProbeDepth, VfsError, VfsResult};
@@ -37,17 +39,18 @@ pub(super) fn note_error(errno: Errno) {
 /// The mount of one volume.
 #[derive(Debug)]
 pub(super) struct Mount {
-    root: OwnedFd,
+    root: StorageFd,
     /// The file system is on a disk of this host, where EACCES is always about a file.
     is_local: bool,
     /// This node's own file for probes. It stays open, because looking it up may wait for other hosts.
-    probe_file: OnceLock<OwnedFd>,
+    probe_file: OnceLock<StorageFd>,
     death: OnceLock<Errno>,
 }
 
 impl Mount {
     pub(super) fn new(root: BorrowedFd<'_>, is_local: bool) -> io::Result<Mount> {
-        let root = root.try_clone_to_owned()?;
+        let statx = Target::Open(root).statx()?;
+        let root = CloseQueues::default().adopt(root.try_clone_to_owned()?, &statx);
         Ok(Mount { root, is_local, probe_file: OnceLock::new(), death: OnceLock::new() })
     }
 
@@ -114,7 +117,7 @@ impl Mount {
         }
         let path = format!("{STAGING_FOLDER}/probe-{}", node.0);
         match beneath(self.root.as_fd(), &path, OFlags::WRONLY | OFlags::CREATE, FILE_MODE) {
-            Ok(file) => _ = self.probe_file.get_or_init(|| file),
+            Ok(file) => _ = self.probe_file.get_or_init(|| self.root.adopt_sibling(file)),
             // The file may belong to a user as whom the node ran before.
             Err(Errno::ACCESS) => {}
             Err(errno) => return Err(errno),

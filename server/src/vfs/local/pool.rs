@@ -21,7 +21,7 @@ use crate::vfs::{LockHolder, LockHolders, VfsError, VfsResult};
 pub const BLOCKING_THREADS_MAX: usize = 1 << 14;
 
 /// The most calls of one volume that run at the same time.
-pub const CALLS_MAX: usize = 256;
+const CALLS_MAX: usize = 256;
 /// The most syncs of one volume that run at the same time.
 const SYNCS_MAX: usize = 64;
 
