@@ -22,37 +22,19 @@ is_off() {
 case "${0##*/} $*" in
 """
 MOCKS = {
-    "ipmitool": """
-    *"chassis power off") turn_off; echo "Chassis Power Control: Down/Off" ;;
-    *"chassis power status") is_off && echo "Chassis Power is off" || echo "Chassis Power is on" ;;
-""",
     "curl": """
     *ComputerSystem.Reset) turn_off ;;
     */Systems/1) is_off && echo '{"Id": "1", "PowerState": "Off"}' || echo '{"Id": "1", "PowerState":"On"}' ;;
 """,
     "snmpset": """*" integer 2") turn_off; echo "iso.3.6.1.4.1.318.1.1.12.3.3.1.1.4.2 = INTEGER: 2" ;;""",
     "snmpget": """*) is_off && echo 2 || echo 1 ;;""",
-    "virsh": """
-    *" destroy files2") [ ! -e "$MOCK/off" ] || { echo "error: domain is not running" >&2; exit 1; }
-        echo 1 >"$MOCK/off"; echo "Domain 'files2' destroyed" ;;
-    *" domstate files2") is_off && echo "shut off" || echo "running" ;;
-""",
-    "ceph": """
-    *" osd blocklist range add 192.0.2.2/32 "*) ;;
-    *" tell mds.files:0 client ls --format json")
-        echo '[{"id": 7, "inst": "client.7 v1:192.0.2.2:0/9"}, {"id": 8, "inst": "client.8 v1:192.0.2.21:0/9"}]' ;;
-    *" client evict id=7") turn_off ;;
-""",
     # A wait of a second is not needed here.
     "sleep": "*) ;;",
 }
 # What the commands must have called for node 2, besides looking.
 CALLED = {
-    "ipmitool": "-H 198.51.100.2 -U fence -f /etc/holdfast/ipmi-password chassis power off",
     "curl": "https://198.51.100.2/redfish/v1/Systems/1/Actions/ComputerSystem.Reset",
     "snmpset": ".1.3.6.1.4.1.318.1.1.12.3.3.1.1.4.10 integer 2",
-    "virsh": "destroy files2",
-    "ceph": "client evict id=7",
 }
 
 
@@ -85,8 +67,7 @@ def check(name, script):
             assert done.returncode == 0, f"{name}: {done}"
         log = (folder / "log").read_text()
         assert (folder / "off").exists() and CALLED[name] in log, f"{name}: {log}"
-        if name != "ceph":
-            assert run(script, folder, "192.0.2.99:14451").returncode != 0, f"{name}: a proof for an unknown host"
+        assert run(script, folder, "192.0.2.99:14451").returncode != 0, f"{name}: a proof for an unknown host"
 
 
 def main():
