@@ -57,7 +57,7 @@ fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum TestResult {
     Passed,
-    /// What was wrong, and the remedy.
+    /// The remedy, and what was wrong.
     Failed(String),
     /// Why the test could not be completed. This says nothing about the storage.
     Incomplete(String),
@@ -81,7 +81,8 @@ impl CoherenceTest for PairExamination {
         match coherence::fitness(&examination) {
             Fitness::Fit => TestResult::Passed,
             Fitness::Unfit(why) => {
-                TestResult::Failed(format!("{why}. Remedy: {}", coherence::remedy(&examination)))
+                // The remedy comes first, because the status shortens long reasons.
+                TestResult::Failed(format!("{}. Cause: {why}", coherence::remedy(&examination)))
             }
             Fitness::Unknown => {
                 let why = coherence::obstacle(&examination).unwrap_or("a node did not take part");
