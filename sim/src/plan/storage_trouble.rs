@@ -78,6 +78,11 @@ impl Plan {
         self.extras.host_caches && self.fencing == Fencing::Storage
     }
 
+    /// True if a fence ends one mount, and its host returns by itself, as with the built-in fence for CephFS.
+    pub fn evicts_mounts(&self) -> bool {
+        self.extras.remount_takes.is_some() && self.fencing == Fencing::Storage
+    }
+
     /// True if the only faults are stalls of the whole storage, against which no fence helps.
     pub fn only_stalls_storage(&self) -> bool {
         let is_stall = |fault: &Fault| matches!(fault, Fault::StorageStalls { node: None, .. });

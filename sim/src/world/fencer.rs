@@ -57,6 +57,10 @@ impl Fencer for SimFencer {
         all.into_iter().filter(is_wanted).map(|id| vec![id]).collect()
     }
 
+    fn spares_successor(&self, _identity: &NodeIdentity) -> bool {
+        self.world.upgrade().is_some_and(|world| world.plan.evicts_mounts())
+    }
+
     fn may_leave_running(&self, _identity: &NodeIdentity, _volumes: &[VolumeId]) -> bool {
         self.world.upgrade().is_some_and(|world| world.plan.fencing == Fencing::Storage)
     }
@@ -92,7 +96,8 @@ impl Fencer for SimFencer {
                 world.machine(life.node.0).note_cut_off(life);
                 let is_meant = |id: &VolumeId| volumes.is_empty() || volumes.contains(id);
                 for storage in world.storages.iter().filter(|storage| is_meant(&storage.id)) {
-                    if !storage.control.is_fenced(life.node, life.incarnation) {
+                    let has_mount = !world.mounts.is_dead(life, storage.id);
+                    if has_mount && !storage.control.is_fenced(life.node, life.incarnation) {
                         match world.plan.extras.remount_takes {
                             Some(lasts) => world.kill_mount(life.node.0, storage.id, lasts),
                             None => world.evict_host(life.node.0, storage),

@@ -13,6 +13,9 @@ use parking_lot::Mutex;
 use super::World;
 use crate::event::At;
 
+/// Shorter than the default, so that nodes which were fenced often are back before the end of a run.
+const MAX_REJOIN_DELAY: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub struct Mounts {
     by_host: Mutex<BTreeMap<(u64, VolumeId), Mount>>,
@@ -91,5 +94,9 @@ impl StorageCheck for MountCheck {
             }
         }
         troubles
+    }
+
+    fn max_rejoin_delay(&self) -> Option<Duration> {
+        self.world.upgrade()?.plan.evicts_mounts().then_some(MAX_REJOIN_DELAY)
     }
 }

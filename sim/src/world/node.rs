@@ -108,6 +108,7 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
     let operations = node.gate.operations();
     let address = SocketAddr::new(node_ip(number), SMB_PORT);
     let incarnation = Incarnation::begin(node.clone(), &peers, started.effects, &[address], None);
+    // The recorded seeds of planted bugs are those of runs without probes.
     if world.plan.planted.is_none() {
         tokio::spawn(storage_monitor::run(node.clone()));
     }
