@@ -19,7 +19,7 @@ use crate::host::mounts::{self, MountTable, RemountRequest, Unmount};
 pub const LONG_ABOUT: &str = "Mount volumes anew after this host was fenced.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \
     [fence.cephfs] or an unfence_command, and exits at once if there are none.\n\n\
-    When the node asks for it, the helper unmounts the volume by force, runs the unfence_command if there is one, and \
+    When the node asks for it, the helper unmounts the volume, runs the unfence_command if there is one, and \
     mounts the volume as /etc/fstab says. The volume's path must be the mount point there. What other programs have not \
     yet written through the old mount is lost.";
 

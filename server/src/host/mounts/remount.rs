@@ -31,7 +31,7 @@ pub async fn unmount(path: &Path, how: Unmount) -> Result<(), String> {
     }
 }
 
-/// Does not wait for `umount`: after the mount has left the table, the kernel's evicted client may take minutes to end.
+/// Does not wait for `umount`, which may still be ending the old client after the mount has left the table.
 async fn detach(path: &Path) -> Result<(), String> {
     let detached = async || {
         while is_mounted(path)? {
@@ -39,10 +39,16 @@ async fn detach(path: &Path) -> Result<(), String> {
         }
         Ok(())
     };
-    while is_mounted(path)? {
+    while let Some(mount) = MountTable::mounted()?.at(path).cloned() {
+        // After a forced unmount, Linux 6.1 never releases the dirty pages of an evicted CephFS client ("Busy inodes").
+        // Force is not needed: Ceph refuses their write-back.
+        let options: &[&str] = match mount.kind.as_str() {
+            "ceph" => &["--no-canonicalize", "--lazy"],
+            _ => &["--no-canonicalize", "--force", "--lazy"],
+        };
         tokio::select! {
             biased;
-            ended = run("umount", &["--no-canonicalize", "--force", "--lazy"], path) => ended?,
+            ended = run("umount", options, path) => ended?,
             detached = detached() => return detached,
         }
     }
