@@ -184,7 +184,10 @@ class Writer(threading.Thread):
 
 
 class LockingWriter(Writer):
-    """One of several writers of one file, like a database. It locks each of its blocks while it writes it."""
+    """One of several writers of one file, like a database. It locks each of its blocks while it writes it.
+
+    It also creates a journal file for each block, because writes alone do not wait for Ceph's metadata server.
+    """
 
     lease = None
 
@@ -208,6 +211,7 @@ class LockingWriter(Writer):
         self.may_hold_lock = True
         self.handle.lock(offset, BLOCK_SIZE)
         self.handle.write(offset, content)
+        self.client.open(f"{self.file_name}-{offset}.journal", persistent=False, durable=False, lease=None).close()
         self.handle.unlock(offset, BLOCK_SIZE)
         self.may_hold_lock = False
 
