@@ -115,7 +115,7 @@ pub fn watch(world: &Arc<World>) {
                     tell_heard(&world);
                     count_breaks(&world, entry.submit.node, &applied.effects);
                     if changes_lives(&entry.command) {
-                        tell_ends(&world, &mut seen, state, *index, &entry.command);
+                        tell_ends(&world, &mut seen, state, *index, entry);
                     }
                 }
             }
@@ -192,11 +192,17 @@ fn changes_lives(command: &Command) -> bool {
     )
 }
 
-fn tell_ends(world: &World, seen: &mut Seen, state: &State, index: u64, command: &Command) {
-    let is_proven = |life: NodeLife, volume: &VolumeId| match command {
-        Command::FenceNode { volumes, .. } => volumes.is_empty() || volumes.contains(volume),
-        // A join cuts the earlier incarnation off only from volumes on which it had opens.
-        Command::JoinNode { .. } if world.plan.fencing == Fencing::Storage => {
+fn tell_ends(world: &World, seen: &mut Seen, state: &State, index: u64, entry: &Entry) {
+    let is_proven = |life: NodeLife, volume: &VolumeId| match &entry.command {
+        Command::FenceNode { volumes, .. }
+            if !volumes.is_empty() || entry.submit.node != life.node =>
+        {
+            volumes.is_empty() || volumes.contains(volume)
+        }
+        // A node cuts its earlier incarnation off only from volumes on which that had opens.
+        Command::FenceNode { .. } | Command::JoinNode { .. }
+            if world.plan.fencing == Fencing::Storage =>
+        {
             let mut storages = world.storages.iter().filter(|storage| storage.id == *volume);
             storages.any(|storage| storage.control.is_fenced(life.node, life.incarnation))
         }
