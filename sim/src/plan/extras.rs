@@ -89,9 +89,11 @@ pub struct Extras {
 }
 
 impl Extras {
-    /// True if nothing is added. Whether nodes decide alone changes what a run tests, not how hard it is.
+    /// True if nothing is added. Delegation and the kind of storage change what a run tests, not how hard it is.
     fn is_plain(&self) -> bool {
-        Extras { delegation: None, ..self.clone() } == Extras::default()
+        let rest =
+            Extras { delegation: None, host_caches: false, remount_takes: None, ..self.clone() };
+        rest == Extras::default()
     }
 
     fn draw(random: &mut SimRandom, fencing: Fencing) -> Extras {
