@@ -196,7 +196,8 @@ impl World {
         }
         let (life, command) = match words.name {
             "join" | "leave" | "remove" | "suspect" | "fencing" | "clear" | "fence" | "logon"
-            | "endsession" | "storage" => self.cluster_command(words),
+            | "endsession" => self.cluster_command(words),
+            "storage" => self.storage_command(words),
             "share" => (self.life(words.number("by").unwrap_or(1)), words::put_share(words)),
             "open" | "create" | "reconnect" | "closeall" => self.session_command(words),
             "sent" | "ack" | "withdraw-lease" => self.lease_command(words),
@@ -259,23 +260,6 @@ impl World {
                 let nobody = NodeLife { node: said_by, incarnation: Incarnation(0) };
                 (nobody, Command::JoinNode { node: NodeId(node), identity, proof })
             }
-            "storage" => {
-                let kinds = [
-                    ("stalled", VolumeTroubleKind::Stalled),
-                    ("missing", VolumeTroubleKind::Missing),
-                    ("withheld", VolumeTroubleKind::Withheld),
-                ];
-                let troubles = kinds.into_iter().flat_map(|(why, kind)| {
-                    let trouble = move |volume| VolumeTrouble { volume, kind, why: why.to_owned() };
-                    words.volumes(why).into_iter().map(trouble)
-                });
-                let incarnation =
-                    if words.has("starting") { Incarnation(0) } else { life.incarnation };
-                (
-                    NodeLife { incarnation, ..life },
-                    Command::ReportVolumes { troubles: troubles.collect() },
-                )
-            }
             "leave" => (life, Command::LeaveNode { life }),
             "remove" => (by, Command::RemoveNode { node: NodeId(node) }),
             "suspect" => {
@@ -289,6 +273,21 @@ impl World {
             "clear" => (by, Command::ClearSuspicion { life }),
             _ => (by, Command::FenceNode { life, proof, volumes: words.volumes("of") }),
         }
+    }
+
+    fn storage_command(&self, words: &Words) -> (NodeLife, Command) {
+        let life = self.life(words.numbered('n'));
+        let kinds = [
+            ("stalled", VolumeTroubleKind::Stalled),
+            ("missing", VolumeTroubleKind::Missing),
+            ("withheld", VolumeTroubleKind::Withheld),
+        ];
+        let troubles = kinds.into_iter().flat_map(|(why, kind)| {
+            let trouble = move |volume| VolumeTrouble { volume, kind, why: why.to_owned() };
+            words.volumes(why).into_iter().map(trouble)
+        });
+        let incarnation = if words.has("starting") { Incarnation(0) } else { life.incarnation };
+        (NodeLife { incarnation, ..life }, Command::ReportVolumes { troubles: troubles.collect() })
     }
 
     fn session_command(&mut self, words: &Words) -> (NodeLife, Command) {
