@@ -347,6 +347,22 @@ fn acknowledged_commands_survive_faults() {
     }
 }
 
+/// Without the resignation, followers would trust the ended leader for 500 ms, and stand for election 250 ms later.
+#[test]
+fn a_restarted_leader_has_another_one_elected_at_once() {
+    show_log();
+    let runtime = Runtime::with_seed_and_config(number("SEED", 5), madsim::Config::default());
+    runtime.block_on(async move {
+        let mut world = World::new(2, 3);
+        world.pass(Duration::from_secs(3)).await;
+        let ended = world.leader().await.expect("a leader");
+        world.stop(ended, false, Duration::ZERO);
+        world.pass(Duration::from_millis(450)).await;
+        let leader = world.leader().await;
+        assert!(leader.is_some_and(|leader| leader != ended), "{leader:?} leads after {ended}");
+    });
+}
+
 /// Only one direction between two followers is cut. The leader reaches all nodes, so none is fenced.
 #[test]
 fn a_reply_reaches_its_node_through_a_third_one() {

@@ -95,7 +95,8 @@ impl NodeConfig {
             max_in_snapshot_log_to_keep: self.snapshots.keep,
             replication_lag_threshold: self.snapshots.every + self.snapshots.keep,
             install_snapshot_timeout: 60_000,
-            backoff: "50ms 100ms 200ms ..400ms".to_owned(),
+            // Short at first: a restarted node needs the log before it can fence its earlier process.
+            backoff: format!("{}100ms 200ms ..400ms", "50ms ".repeat(30)),
             ..Config::default()
         };
         config.validate()

@@ -3,20 +3,28 @@
 //! During a transfer, openraft's leader refuses writes and reads until it learns of a higher term. If no other node
 //! can win an election, that would last for ever. The leader therefore steps down when the transfer takes too long,
 //! and stands for election like any follower.
+//!
+//! A leader whose process has ended cannot transfer anything, but the next process of its node can do so in its place.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
-use openraft::raft::VoteRequest;
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::time::sleep;
 
 use super::Raft;
+use super::network::{Body, Links, transfer_to};
 use super::storage::type_config::{LogId, NodeId, TypeConfig, Vote};
+use crate::members::Member;
 use crate::sometimes;
 
 /// Number of election time-outs that other nodes have to take over.
 const ELECTIONS: u64 = 4;
+/// After this time, the other nodes have elected a leader by themselves.
+const RESIGNATION_LIMIT: Duration = Duration::from_secs(1);
 
 /// Begins to transfer leadership to `heir`. Does nothing if this node does not lead.
 ///
@@ -27,6 +35,32 @@ pub async fn begin(raft: &Raft, heir: NodeId) -> Result<(), Fatal<TypeConfig>> {
     // The task comes first, because the caller may stop waiting after Raft has taken the request.
     tokio::spawn(step_down_if_overdue(raft.clone(), term, heir));
     raft.trigger().transfer_leader(heir).await
+}
+
+/// Tells the other voters that the leader of `term`, which was an earlier process of the node `own`, has ended. One of them
+/// then stands for election at once. Otherwise they would trust the leader for an election timeout, and wait for another.
+///
+/// The caller holds the lock of the data directory, so the earlier process grants no more node leases. Nodes that have
+/// seen a later term ignore the message. If it is lost, they time out as usual.
+pub async fn resign_for_predecessor(
+    own: NodeId,
+    term: u64,
+    members: Vec<Member>,
+    links: Arc<Links>,
+) {
+    let others = members.iter().filter(|member| member.votes && member.node.0 != own);
+    // This node is no heir: it has no connections yet, and may be about to fail again.
+    let Some(heir) = others.clone().find(|member| !member.arbiter) else { return };
+    sometimes!("restarted_leader_resigns");
+    let request = TransferLeaderRequest::new(Vote::new_committed(term, own), heir.node.0, None);
+    let notify = async |member: &Member| {
+        let Some(link) = links.get(member.node.0) else { return };
+        let body = Body::TransferLeader(transfer_to(&request));
+        if let Err(error) = link.call(body, RESIGNATION_LIMIT).await {
+            tracing::debug!(node = %member.node, %error, "cannot tell a node that its leader has ended");
+        }
+    };
+    join_all(others.map(notify)).await;
 }
 
 async fn step_down_if_overdue(raft: Raft, term: u64, heir: NodeId) {
@@ -52,7 +86,6 @@ async fn step_down_if_overdue(raft: Raft, term: u64, heir: NodeId) {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use holdfast_proto::types::{self, Guid};
     use openraft::ReadPolicy;

@@ -215,7 +215,7 @@ impl PeerLink {
     /// Keeps a stream open while there are requests. Opens the first one at once, so that running nodes know each
     /// other's data directories. Never returns.
     pub async fn run(self: Arc<Self>) {
-        let mut rest = REST_MIN;
+        let mut down_since = Instant::now();
         let mut met = false;
         loop {
             if met {
@@ -223,9 +223,9 @@ impl PeerLink {
             }
             match self.connect().await {
                 Ok(opened) => {
-                    rest = REST_MIN;
                     met = true;
                     let why = self.keep_open(opened).await;
+                    down_since = Instant::now();
                     tracing::info!(peer = self.peer, why, "lost the connection to a node");
                     self.go_down(&why, true);
                     // There is no receiver any more once the node shuts down.
@@ -236,8 +236,8 @@ impl PeerLink {
                     self.go_down(&why, false);
                 }
             }
-            sleep(rest).await;
-            rest = (rest * 2).min(REST_MAX);
+            // Clients wait for a node that restarts at once, so the pause adds little to the time for which it was away.
+            sleep((down_since.elapsed() / 8).clamp(REST_MIN, REST_MAX)).await;
             self.slot.lock().phase = Phase::Down;
         }
     }

@@ -35,7 +35,7 @@ pub use peer_messages::{asked_within, question_to, reply_from};
 pub use raft_client::Network;
 #[cfg(test)]
 pub use raft_client::NoLinks;
-pub use raft_messages::{snapshot_meta_from, snapshot_meta_to};
+pub use raft_messages::{snapshot_meta_from, snapshot_meta_to, transfer_to};
 #[cfg(not(madsim))]
 pub use transport::{CredentialsError, ParcelId, Parcels, PeerCredentials, fetch_parcel};
 pub use transport::{Dialer, Listener, PeerSecurity, describe, peer_name};

@@ -25,6 +25,7 @@ use crate::ports::{Clock, Fencer, Random, StorageCheck};
 use crate::raft::Raft;
 use crate::raft::config::NodeConfig;
 use crate::raft::deciding::tick_alone;
+use crate::raft::leadership_transfer::resign_for_predecessor;
 use crate::raft::log_health::{LogHealth, LogWatch};
 use crate::raft::membership::folder_identity::FolderIdentities;
 use crate::raft::membership::log_ends::OwnLog;
@@ -228,7 +229,7 @@ impl Starting {
         let (events_tx, events) = mpsc::unbounded_channel();
         let (security, closing) = (self.config.security.clone(), self.closing.clone());
         let links = Links::new(speaker.clone(), security, events_tx, known.clone(), closing);
-        let (raft, log) = self.raft(&replica, &links, &speaker.log).await?;
+        let (raft, log, led_term) = self.raft(&replica, &links, &speaker.log).await?;
         // Before any contact with other nodes. They would tell a copy of a running node that it has lost its data
         // directory, which would mislead the administrator.
         let listener = self.listen().await?;
@@ -236,6 +237,10 @@ impl Starting {
         let parts = self.assemble(&raft, &log, &replica, &links, (&speaker, &known));
         let served = self.serve(listener, &speaker, &raft, &known, &parts);
         self.initialize(&raft, &log, &speaker, (&links, &known)).await?;
+        if let Some(term) = led_term {
+            let (own, members) = (self.config.node.0, roster.members());
+            self.closing.spawn(resign_for_predecessor(own, term, members, links.clone()));
+        }
         self.closing.spawn(doubt_the_lost(parts.grants.clone(), parts.submitter.clone(), events));
         let joined = async {
             self.be_brought_in(&raft, &log).await?;
@@ -326,12 +331,13 @@ impl Starting {
         self.folder.arbiters().contains(&self.config.node)
     }
 
+    /// Starts Raft. Also returns the term in which the node's previous process led, if it ended as the leader.
     async fn raft(
         &self,
         replica: &Arc<Replica>,
         links: &Arc<Links>,
         own_log: &OwnLog,
-    ) -> Result<(Raft, Arc<LogHealth>), StartError> {
+    ) -> Result<(Raft, Arc<LogHealth>, Option<u64>), StartError> {
         let identity = self.folder.log_identity();
         let segment_bytes = self.config.snapshots.segment_bytes;
         let sizes = WalConfig { segment_bytes, ..WalConfig::default() };
@@ -345,12 +351,14 @@ impl Starting {
                 .await?;
         check_covered(machine.covered(), log.wal().state().purged)?;
         own_log.opened(log.wal(), machine.position());
+        let vote = log.wal().state().vote;
+        let won = vote.filter(|vote| vote.committed && vote.node == self.config.node.0);
         let config = Arc::new(self.config.raft(self.is_arbiter())?);
         let network = Network::new(self.config.node.0, links.clone());
         let raft = Raft::new(self.config.node.0, config, network, log, machine)
             .await
             .map_err(|fatal| StartError::Raft(fatal.to_string()))?;
-        Ok((raft, health))
+        Ok((raft, health, won.map(|vote| vote.term)))
     }
 
     fn assemble(
