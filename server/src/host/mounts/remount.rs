@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::MountTable;
-use crate::host::process::process_start;
+use crate::host::process::{Process, process_start};
 
 const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -60,14 +60,15 @@ async fn unmount_completely(path: &Path) -> Result<(), String> {
     while is_mounted(path)? {
         run("umount", &["--no-canonicalize", "--force"], path).await?;
     }
+    // A daemon that the storage refuses may wait for it for ever, and would write its old data once it is accepted again.
     for (pid, start) in daemons {
-        tracing::info!(
-            pid,
-            "waiting for the end of the old mount's FUSE daemon, which could still write"
-        );
-        while process_start(pid).is_ok_and(|found| found == start) {
-            sleep(POLL_INTERVAL).await;
-        }
+        tracing::info!(pid, "ending the old mount's FUSE daemon, which could still write");
+        let ended = async {
+            let Some(daemon) = Process::open(pid, start)? else { return Ok(()) };
+            daemon.kill()?;
+            daemon.exited().await
+        };
+        ended.await.map_err(|error| format!("cannot end the FUSE daemon {pid}: {error}"))?;
     }
     Ok(())
 }
@@ -104,11 +105,15 @@ async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(),
     }
 }
 
-/// Id and start time of the processes that have /dev/fuse open, and the mount point among their arguments.
+/// Id and start time of the processes in this mount namespace that have /dev/fuse open, and the mount point among their
+/// arguments.
 fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
+    let namespace_of = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
+    let own_namespace = namespace_of(Path::new("/proc/self"));
     // A process that cannot be read has ended.
     let daemon = |entry: fs::DirEntry| {
         let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
+        (namespace_of(&entry.path()) == own_namespace).then_some(())?;
         let mut descriptors = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
         descriptors
             .find(|it| fs::read_link(it.path()).is_ok_and(|to| to == Path::new("/dev/fuse")))?;
