@@ -5,6 +5,7 @@ mod setup;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -14,7 +15,9 @@ use holdfast_cluster::ports::Random;
 use holdfast_model::campaign::Campaign;
 use holdfast_model::deviation::Deviation;
 use holdfast_model::history::{History, Mode, Topology, generate};
+use holdfast_model::player::{Outcome, WorkspaceError};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::share_address::{self, ShareAddress};
@@ -182,7 +185,7 @@ async fn verify(
 ) -> Result<Tally, Error> {
     let stop = Stop::on_signals()?;
     let campaign = tokio::select! {
-        campaign = setup::campaign(arguments, password) => campaign?,
+        campaign = setup::campaign(arguments, password) => Arc::new(campaign?),
         () = stop.requested() => return Err("interrupted".into()),
     };
     let created = campaign.create_directory().await;
@@ -204,10 +207,29 @@ async fn verify(
     tally
 }
 
+/// Plays a history until its end, or until the future is dropped. Judging it can take seconds of processor time, in which
+/// the clients of other histories must go on: otherwise the server's timeouts would run out.
+async fn play_on_own_thread(
+    campaign: Arc<Campaign>,
+    history: History,
+) -> Result<Outcome, WorkspaceError> {
+    let (mut sender, outcome) = oneshot::channel();
+    let runtime = tokio::runtime::Handle::current();
+    let play = async move {
+        tokio::select! {
+            // The receiver may be dropped at this moment, too.
+            outcome = campaign.play(&history) => drop(sender.send(outcome)),
+            () = sender.closed() => {}
+        }
+    };
+    tokio::task::spawn_blocking(move || runtime.block_on(play));
+    outcome.await.expect("the judge does not panic")
+}
+
 /// Plays the script until its end or its first violation, and prints the result.
 async fn judge(
     arguments: &VerifyArguments,
-    campaign: &Campaign,
+    campaign: &Arc<Campaign>,
     script: &Script,
     stop: &Stop,
 ) -> Result<Tally, Error> {
@@ -224,7 +246,7 @@ async fn judge(
             && let Some((name, history)) =
                 script.history(next.fetch_add(1, Ordering::Relaxed), &topology)
         {
-            let outcome = campaign.play(&history).await;
+            let outcome = play_on_own_thread(Arc::clone(campaign), history).await;
             if let Some(line) = tally.lock().add(name, outcome) {
                 report::print(&line, stop);
             }
