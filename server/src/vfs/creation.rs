@@ -46,6 +46,8 @@ pub struct NewNode {
     /// True if the object must be stable no later than its name, which becomes stable with
     /// [`Vfs::sync_dir`](super::Vfs::sync_dir).
     pub stable: bool,
+    /// True if no other node works in the object's directory. Only speed depends on this.
+    pub in_own_directory: bool,
 }
 
 impl NewNode {
@@ -60,6 +62,7 @@ impl NewNode {
             mode: None,
             attributes_extended: Vec::new(),
             stable: false,
+            in_own_directory: false,
         }
     }
 }

@@ -238,6 +238,16 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// As the last component, it is returned like any other entry.
     async fn resolve(&self, by: Issuer, root: &DirRef, components: &[&str]) -> VfsResult<Resolved>;
 
+    /// Resolves a path like [`Vfs::resolve`]. The entry of its last component also has its [`Entry::ea_size`].
+    async fn resolve_with_ea_size(
+        &self,
+        by: Issuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<Resolved> {
+        self.resolve(by, root, components).await
+    }
+
     /// Resolves a path whose last component the caller will create if it is missing. A missing name
     /// need not be certain: the caller reserves it and looks it up again.
     async fn resolve_new(

@@ -23,12 +23,24 @@ pub struct RequestInfo {
     pub related: bool,
     /// Another request of the same compound follows.
     pub followed: bool,
-    /// The related requests that follow only query the open of this one, and then close it.
-    pub queried_and_closed: bool,
+    /// What the related requests that follow do with the open of this one.
+    pub open_use: OpenUse,
     /// The request came encrypted.
     pub encrypted: bool,
     /// The request was signed, and the signature is right.
     pub signed: bool,
+}
+
+/// What a compound does with the open that its CREATE makes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum OpenUse {
+    /// More than queries, or the open outlives the compound.
+    #[default]
+    Other,
+    /// Queries it and closes it.
+    Queried,
+    /// Closes it, after no other queries than those that the file's directory entry answers.
+    EntryQueried,
 }
 
 /// Context of opcodes that need no session.

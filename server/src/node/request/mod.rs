@@ -7,6 +7,8 @@ mod pending;
 mod reply;
 pub mod submit;
 
-pub use context::{ConnectionContext, PipeContext, RequestContext, RequestInfo, SessionContext};
+pub use context::{
+    ConnectionContext, OpenUse, PipeContext, RequestContext, RequestInfo, SessionContext,
+};
 pub use pending::Pending;
 pub use reply::{Failure, Given, HandlerResult, Reply};

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use super::{ChannelGauges, HeldTimes};
 use crate::node::opens::descriptors::Descriptor;
 use crate::vfs::unix_rights::security_of_share;
-use crate::vfs::{OpenAccess, VolumePath};
+use crate::vfs::{Entry, OpenAccess, VolumePath};
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub struct LocalOpen {
     pub file: FileKey,
     /// Used only through [`crate::node::opens::descriptors`].
     pub descriptor: Descriptor,
+    /// Only for a transient open: the file's entry at the moment of the open. Queries then need no call to the storage.
+    pub entry: Option<Entry>,
     pub directory: bool,
     /// GrantedAccess.
     pub access: AccessMask,

@@ -17,7 +17,7 @@ use super::table::{self, Needs, Row};
 use crate::framing::{Inbound, InboundProtection, Misuse, SessionSecurity};
 use crate::node::Node;
 use crate::node::connection::Connection;
-use crate::node::request::{Failure, Pending, RequestInfo};
+use crate::node::request::{Failure, OpenUse, Pending, RequestInfo};
 use crate::node::session::{Session, TreeConnect};
 
 /// The ids that apply to a request: its own, or those of the request before it in a compound.
@@ -154,7 +154,7 @@ pub fn admit(
         related: request.is_related(),
         followed: header.next_command != 0,
         // Set by the chain, which has the other requests.
-        queried_and_closed: false,
+        open_use: OpenUse::Other,
         encrypted,
         signed: sender.is_signed(),
     };

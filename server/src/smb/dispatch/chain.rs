@@ -23,8 +23,9 @@ use crate::limits;
 use crate::metrics::RequestEnd;
 use crate::node::Node;
 use crate::node::connection::{Connection, OutboundFrame};
-use crate::node::request::{Failure, Given, HandlerResult, Pending, Reply};
+use crate::node::request::{Failure, Given, HandlerResult, OpenUse, Pending, Reply};
 use crate::node::session::{LocalOpen, SessionOpen};
+use crate::smb::handlers::query_info::is_answered_by_entry;
 
 /// A response that is ready to be sent.
 struct Answer {
@@ -62,8 +63,8 @@ struct Chain {
     /// Each response is sent in a frame of its own, because one had to be sent before others were
     /// ready. Apple's clients do not understand a mixture.
     apart: bool,
-    /// The open that the running request makes is only queried and closed by the requests after it.
-    queried_and_closed: bool,
+    /// What the requests after the running one do with the open that it makes.
+    open_use: OpenUse,
     undelivered: UndeliveredOpens,
 }
 
@@ -76,9 +77,8 @@ pub(crate) async fn run_chain(
     let _guard = CloseOnPanic(connection.clone());
     let (handed, undelivered) = (Handed::begin(), UndeliveredOpens::default());
     let ready = Vec::with_capacity(requests.len());
-    let (apart, queried_and_closed) = (false, false);
-    let mut chain =
-        Chain { node, connection, handed, ready, apart, queried_and_closed, undelivered };
+    let (apart, open_use) = (false, OpenUse::Other);
+    let mut chain = Chain { node, connection, handed, ready, apart, open_use, undelivered };
     let mut requests = requests.into_iter();
     while let Some((request, pending)) = requests.next() {
         if chain.connection.is_closed() && !chain.closes_its_open(&request) {
@@ -89,28 +89,38 @@ pub(crate) async fn run_chain(
             chain.connection.finish(&request.header, &pending, false);
             continue;
         }
-        chain.queried_and_closed =
-            request.header.command == Opcode::CREATE && queries_and_closes(requests.as_slice());
+        chain.open_use = match request.header.command {
+            Opcode::CREATE => open_use_by(requests.as_slice()),
+            _ => OpenUse::Other,
+        };
         chain.run(request, pending).await;
     }
     chain.flush();
     chain.undelivered.close_undelivered(chain.node);
 }
 
-/// True if requests begin with the CLOSE of the open that they inherit, or with nothing but QUERY_INFO before that.
-fn queries_and_closes(following: &[(Inbound, Arc<Pending>)]) -> bool {
-    let related = following.iter().map(|(request, _)| request).take_while(|it| it.is_related());
-    let mut rest = related.skip_while(|request| {
-        request.header.command == Opcode::QUERY_INFO && inherits_open::<QueryInfoRequest>(request)
-    });
-    rest.next().is_some_and(|request| {
-        request.header.command == Opcode::CLOSE && inherits_open::<CloseRequest>(request)
-    })
+/// What the requests that follow a CREATE do with the open that they inherit.
+fn open_use_by(following: &[(Inbound, Arc<Pending>)]) -> OpenUse {
+    let mut open_use = OpenUse::EntryQueried;
+    for request in following.iter().map(|(request, _)| request).take_while(|it| it.is_related()) {
+        match request.header.command {
+            Opcode::CLOSE if on_inherited_open::<CloseRequest>(request).is_some() => {
+                return open_use;
+            }
+            Opcode::QUERY_INFO => match on_inherited_open::<QueryInfoRequest>(request) {
+                Some(query) if is_answered_by_entry(&query) => {}
+                Some(_) => open_use = OpenUse::Queried,
+                None => break,
+            },
+            _ => break,
+        }
+    }
+    OpenUse::Other
 }
 
-/// True if a related request uses the open of the request before it.
-fn inherits_open<R: OnOpen>(request: &Inbound) -> bool {
-    R::decode(&request.message).is_ok_and(|request| request.file_id() == FileId::ANY)
+/// Decodes a related request. None unless it uses the open of the request before it.
+fn on_inherited_open<R: OnOpen>(request: &Inbound) -> Option<R> {
+    R::decode(&request.message).ok().filter(|request| request.file_id() == FileId::ANY)
 }
 
 /// Result of a request.
@@ -212,7 +222,7 @@ impl Chain {
                 return Executed::refused(failure);
             }
         };
-        call.info.queried_and_closed = self.queried_and_closed;
+        call.info.open_use = self.open_use;
         if call.info.related {
             call.related_file = self.handed.file;
             // 3.3.5.2.7.2: without an open to pass on, requests that would use it fail with the

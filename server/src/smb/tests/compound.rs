@@ -16,7 +16,7 @@ use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
 
 /// Sends requests as one chain, and returns the status of each.
-async fn chain(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {
+pub(super) async fn chain(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {
     let mut members = members(client, requests);
     members[0].0.flags = HeaderFlags::NONE;
     answers(client, members).await
@@ -201,7 +201,7 @@ async fn responses_of_a_compound_share_one_frame_or_none() {
 }
 
 /// The requests with which Linux and macOS read the attributes of a file.
-fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Request> {
+pub(super) fn read_attributes(name: &str, desired_access: AccessMask) -> Vec<Request> {
     let query = QueryInfoRequest {
         info_type: InfoType::FILE,
         file_info_class: FileInformationClass::ALL_INFORMATION.0,

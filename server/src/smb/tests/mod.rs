@@ -87,6 +87,7 @@ pub mod storage_outage;
 pub mod stream;
 #[cfg(test)]
 pub mod time;
+mod transient_open;
 #[cfg(test)]
 pub mod unanswered;
 

@@ -116,6 +116,7 @@ pub(crate) async fn a_staged_file_is_complete(vfs: Arc<dyn Vfs>) {
         attributes_extended: vec![("AUTHOR".into(), Bytes::from_static(b"me"))],
         mode: None,
         stable: true,
+        in_own_directory: false,
     };
     let staged = bench.vfs.stage(BY, MARK, &new).await.unwrap();
     let key = bench.vfs.put_in_place(BY, &staged, root, "a").await.unwrap();

@@ -87,12 +87,13 @@ impl Volume {
                 }
             }
         }
-        let made = match self.make_aside(node, parent, name, new) {
+        match self.make_aside(node, parent, name, new) {
             // Objects cannot be moved into a subvolume, or below a quota of its own.
-            Err(VfsError::LeavesVolume) => self.make_in_place(parent, name, new),
+            Err(VfsError::LeavesVolume) => {
+                self.make_in_place(parent, name, new).map(|key| (key, None))
+            }
             made => made,
-        };
-        made.map(|key| (key, None))
+        }
     }
 
     /// Creates an object in the staging directory of `node`, and moves it to `parent`.
@@ -102,18 +103,20 @@ impl Volume {
         parent: ParentDirectory<'_>,
         name: &str,
         new: &NewNode,
-    ) -> VfsResult<FileKey> {
+    ) -> VfsResult<(FileKey, Option<OwnedFd>)> {
         let aside = name_aside().map_err(on("name a new file"))?;
         let (staging, fd) = self.make_staged(node, &aside, new.kind)?;
         let made = self.complete(&fd, new, parent, Origin::Staging(&staging));
-        // NFS gives an open file another name when its name is removed.
-        drop(fd);
+        // NFS and most FUSE file systems give an open file another name when its name is removed.
+        let fd = Some(fd).filter(|_| self.profile.is_cephfs() && new.kind == FileKind::File);
         let made =
             made.and_then(|key| staging.move_out(&aside, new.kind, parent.fd, name).map(|()| key));
-        if made.is_err() {
-            take_away(staging.fd(), &aside, new.kind);
+        let key = made.inspect_err(|_| take_away(staging.fd(), &aside, new.kind))?;
+        // The caller syncs the directory of a stable object, which has the same effect.
+        if !new.stable {
+            staging.flush_journal_later(new.in_own_directory);
         }
-        made
+        Ok((key, fd))
     }
 
     /// Creates an object in the directory where it stays. If that fails, its remains are removed.
@@ -155,8 +158,8 @@ impl Volume {
 
     /// The key of an object that was just created, and so has no stored id that could be read.
     pub(super) fn key_of_new(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<FileKey> {
-        let id = self.identity.assign_file_id(target, statx).map_err(on("store a file's id"))?;
-        self.key_from_id(id, target, statx)
+        let id = self.identity_of(statx).assign_file_id(target, statx);
+        self.key_from_id(id.map_err(on("store a file's id"))?, target, statx)
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) fn open(
     place: &FileRef,
     access: OpenAccess,
 ) -> VfsResult<LocalFile> {
-    let (handle, statx) = volume.open_handle(place)?;
+    let (handle, statx) = volume.open_handle_for_kind(place)?;
     let kind = match kind_of(&statx) {
         Some(FileKind::Directory) if access.write => return Err(VfsError::IsADirectory),
         Some(kind) => kind,

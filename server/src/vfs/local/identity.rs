@@ -4,6 +4,10 @@
 //! inode is followed by 64 random bits, which are stored with the file. They are bound to the
 //! inode, so that a copy of the file gets an id of its own.
 //!
+//! CephFS never uses an inode number again, which its own NFS file handles rely on, too. The number alone is the id there.
+//! That saves a request for each id, and the birth time would not do: ceph-fuse does not report it, and the kernel's client
+//! reports another one than the metadata server for a file that it has created asynchronously.
+//!
 //! The choice is made once for a volume and recorded in its mark
 //! ([`VolumeMark`](super::VolumeMark)). Updates of kernels and file systems change what is
 //! reported. Nodes that used different ids for a file would not see each other's locks.
@@ -19,6 +23,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::file_system;
+use super::profile::Profile;
 use super::refusal::VolumeRefusal;
 use super::target::Target;
 use super::volume::beneath;
@@ -40,6 +45,9 @@ pub(super) enum Identity {
     /// By inode and an id that is stored with the file.
     #[serde(rename = "attribute")]
     Kept,
+    /// By inode alone. Only for objects on CephFS: see [`Identity::on`].
+    #[serde(rename = "inode")]
+    Inode,
 }
 
 impl Identity {
@@ -51,10 +59,20 @@ impl Identity {
         }
     }
 
+    /// The method for the objects of one file system. A volume may have been copied from CephFS to other storage, or have
+    /// other storage mounted below it.
+    pub(super) fn on(self, profile: Profile) -> Identity {
+        match self {
+            Identity::Inode if !profile.is_cephfs() => Identity::Kept,
+            identity => identity,
+        }
+    }
+
     /// The id of `target`, whose stat data is `statx`.
     pub(super) fn file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
         let low = match self {
             Identity::BirthTime => birth_nanos(statx),
+            Identity::Inode => 0,
             Identity::Kept if is_link(statx) => 0,
             Identity::Kept => kept_id(target, statx.stx_ino)?,
         };
@@ -63,7 +81,7 @@ impl Identity {
 
     /// Like [`Identity::file_id`] for a file or directory that was just created, with one call instead of three.
     pub(super) fn assign_file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
-        if self == Identity::BirthTime {
+        if self != Identity::Kept {
             return self.file_id(target, statx);
         }
         let id = random_id()?;
@@ -250,6 +268,19 @@ mod tests {
         std::fs::rename(scratch.path().join("new"), scratch.path().join("old")).unwrap();
         assert_ne!(id("old", &old), before, "the look-up began before the rename");
         assert_eq!(id("old", &new), before);
+    }
+
+    #[test]
+    fn the_inode_alone_identifies_files_only_on_cephfs() {
+        let scratch = crate::vfs::local::tests::Scratch::new();
+        let file = std::fs::File::create(scratch.path().join("a")).unwrap();
+        let target = Target::Open(file.as_fd());
+        let statx = target.statx().unwrap();
+        let id = |profile| Identity::Inode.on(profile).assign_file_id(&target, &statx).unwrap();
+        let inode = u128::from(statx.stx_ino) << 64;
+        assert_eq!([Profile::CephFuse, Profile::CephKernel].map(id), [inode; 2]);
+        assert!(!target.has_attribute(ID_ATTRIBUTE));
+        assert_ne!(id(Profile::Other), inode);
     }
 
     #[test]

@@ -68,7 +68,6 @@ use super::{
 };
 use errno::on;
 use file::LocalFile;
-use name_cache::Missing;
 use names::OwnedNamed;
 pub use pool::BLOCKING_THREADS_MAX;
 pub use refusal::VolumeRefusal;
@@ -78,6 +77,7 @@ use target::Target;
 pub use thread_role::mark_connection_thread;
 use volume::{View, Volume};
 pub use volume_mark::VolumeMark;
+use walk::Purpose;
 
 /// One directory of this host, served as a volume.
 #[derive(Clone, Debug)]
@@ -162,14 +162,14 @@ impl LocalVolume {
         &self,
         root: &DirRef,
         components: &[&str],
-        missing: Missing,
+        purpose: Purpose,
     ) -> VfsResult<Resolved> {
         let volume = self.volume_of(&root.path);
         let components: Vec<String> = components.iter().map(|part| (*part).to_owned()).collect();
         let mut parent = None;
         if let Some(known) = attempt_on(volume, || volume.resolve_parent(root, &components)) {
             let known = known?;
-            if let Some(resolved) = attempt_on(volume, || volume.resolve_in(&known, missing)) {
+            if let Some(resolved) = attempt_on(volume, || volume.resolve_in(&known, purpose)) {
                 return resolved;
             }
             parent = Some(known);
@@ -180,7 +180,7 @@ impl LocalVolume {
                 Some(known) => known,
                 None => volume.resolve_parent(&root, &components)?,
             };
-            volume.resolve_in(&parent, missing)
+            volume.resolve_in(&parent, purpose)
         })
         .await
     }
@@ -230,7 +230,16 @@ impl Vfs for LocalVolume {
         root: &DirRef,
         components: &[&str],
     ) -> VfsResult<Resolved> {
-        self.resolve_path(root, components, Missing::IsFinal).await
+        self.resolve_path(root, components, Purpose::Open).await
+    }
+
+    async fn resolve_with_ea_size(
+        &self,
+        _by: Issuer,
+        root: &DirRef,
+        components: &[&str],
+    ) -> VfsResult<Resolved> {
+        self.resolve_path(root, components, Purpose::Query).await
     }
 
     async fn resolve_new(
@@ -239,7 +248,7 @@ impl Vfs for LocalVolume {
         root: &DirRef,
         components: &[&str],
     ) -> VfsResult<Resolved> {
-        self.resolve_path(root, components, Missing::IsReserved).await
+        self.resolve_path(root, components, Purpose::Create).await
     }
 
     async fn resolve_rename_target(
@@ -431,7 +440,7 @@ impl Vfs for LocalVolume {
         let place = dir.place();
         // The directory is opened by the job, so that callers who share another's sync make no call at all.
         let sync = move || {
-            let (handle, statx) = volume.open_handle(&place)?;
+            let (handle, statx) = volume.open_handle_for_kind(&place)?;
             // A file can have names, too: those of its streams.
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
             let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))?;

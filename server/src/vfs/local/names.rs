@@ -264,9 +264,10 @@ impl Volume {
             _ => AtFlags::empty(),
         };
         let last = kind == Some(FileKind::Directory) || statx.stx_nlink <= 1;
+        let has_streams = last && self.may_have_external(&Target::Child(dir.as_fd(), &what.name));
         match rustix::fs::unlinkat(&dir, &*bytes_of(&what.name), flags) {
             Ok(()) => {
-                if last {
+                if has_streams {
                     self.remove_all_external(what.key)?;
                 }
                 Ok(Removed::Gone)

@@ -25,14 +25,13 @@ use super::hidden_folders::give_to_owner;
 use super::inherited::has_chattr_flags;
 use super::metadata::now;
 use super::names::{NoReplace, move_by_links, rename_no_replace};
-use super::profile::Profile;
 use super::sync_group::sync_failed;
 use super::target::Target;
 use super::volume::{DIRECTORY_MODE, Volume, beneath, kind_of, last_write};
 use super::walk::each_name;
 use crate::vfs::byte_names::bytes_of;
 use crate::vfs::{FileKind, VfsError, VfsResult};
-use journal_flush::JournalFlusher;
+use journal_flush::JournalFlushers;
 
 /// Prefix of a node's directory. The id of the node follows.
 const PREFIX: &str = "staging-";
@@ -52,7 +51,7 @@ pub(super) struct NodeStaging {
     /// The file system has refused `RENAME_NOREPLACE`, and hard links have worked instead.
     moves_by_links: AtomicBool,
     /// Only on CephFS.
-    journal_flusher: Option<Arc<JournalFlusher>>,
+    journal_flushers: Option<JournalFlushers>,
 }
 
 impl NodeStaging {
@@ -60,28 +59,22 @@ impl NodeStaging {
         self.fd.as_fd()
     }
 
-    /// Moves the object `staged` to `name` in `parent`, without replacing another one.
-    pub(super) fn move_out(
-        self: &Arc<Self>,
-        staged: &str,
-        kind: FileKind,
-        parent: BorrowedFd<'_>,
-        name: &str,
-    ) -> VfsResult<()> {
-        self.rename_or_link(staged, kind, parent, name)?;
-        if let Some(flusher) = &self.journal_flusher {
-            let staging = Arc::clone(self);
-            flusher.request(move || {
-                // Nothing was promised on account of this sync. Syncs that clients wait for have descriptors of their own.
-                if let Err(errno) = rustix::fs::fsync(staging.fd()) {
-                    tracing::debug!(%errno, "cannot sync the node's staging directory");
-                }
-            });
-        }
-        Ok(())
+    /// On CephFS, has the journal written in the background, so that other hosts need not wait for an object that was moved
+    /// out. `is_own_directory`: they are not expected to look into its directory soon.
+    pub(super) fn flush_journal_later(self: &Arc<Self>, is_own_directory: bool) {
+        let Some(flushers) = &self.journal_flushers else { return };
+        let flusher = if is_own_directory { &flushers.delayed } else { &flushers.immediate };
+        let staging = Arc::clone(self);
+        flusher.request(move || {
+            // Nothing was promised on account of this sync. Syncs that clients wait for have descriptors of their own.
+            if let Err(errno) = rustix::fs::fsync(staging.fd()) {
+                tracing::debug!(%errno, "cannot sync the node's staging directory");
+            }
+        });
     }
 
-    fn rename_or_link(
+    /// Moves the object `staged` to `name` in `parent`, without replacing another one.
+    pub(super) fn move_out(
         &self,
         staged: &str,
         kind: FileKind,
@@ -125,8 +118,7 @@ impl Volume {
             has_chattr_flags: has_chattr_flags(fd.as_fd()),
             fd: self.close_queues.adopt(fd, &statx),
             moves_by_links: AtomicBool::new(false),
-            journal_flusher: matches!(self.profile, Profile::CephKernel | Profile::CephFuse)
-                .then(Arc::default),
+            journal_flushers: self.profile.is_cephfs().then(JournalFlushers::default),
         });
         self.node_stagings.lock().insert(node, Arc::clone(&staging));
         Ok(staging)

@@ -26,7 +26,8 @@ const NFS_MAGIC: u64 = 0x6969;
 /// CephFS stores the seconds of a Unix time in 32 bits without a sign.
 const CEPH_SECONDS: RangeInclusive<i64> = 0..=u32::MAX as i64;
 
-const CEPH_REMEDY: &str = "mount the same CephFS directory on every host, with the default options";
+const CEPH_REMEDY: &str = "mount the same CephFS directory on every host. If a release up to 85973d1f has \
+    served the volume through the kernel's client, add the option wsync";
 const NFS_REMEDY: &str = "mount the export on every host with \"-o \
     vers=4.2,hard,lookupcache=none,actimeo=0\" and without local_lock, and give every host a name of \
     its own";
@@ -65,6 +66,10 @@ impl Profile {
             "fuse.glusterfs" => Profile::Gluster,
             _ => Profile::Other,
         }
+    }
+
+    pub(super) fn is_cephfs(self) -> bool {
+        matches!(self, Profile::CephKernel | Profile::CephFuse)
     }
 
     /// Makes reads through a regular file that was just opened return what other hosts have written.

@@ -70,6 +70,9 @@ impl Volume {
         let staging = self.staging_of(node)?;
         self.inherit_staged(&staging, staged, parent)?;
         staging.move_out(&staged_name(staged.mark), staged.kind, parent.fd, name)?;
+        if !staged.stable {
+            staging.flush_journal_later(false);
+        }
         Ok(staged.key)
     }
 

@@ -32,8 +32,13 @@ fn wanted() -> StatxFlags {
 impl Target<'_> {
     /// `statx` without following a link and without triggering a mount.
     pub(super) fn statx(&self) -> Result<Statx, Errno> {
+        self.statx_with(AtFlags::STATX_SYNC_AS_STAT)
+    }
+
+    /// Like [`Target::statx`]. `sync` says whether a network file system asks its server.
+    pub(super) fn statx_with(&self, sync: AtFlags) -> Result<Statx, Errno> {
         debug_assert_may_call_storage();
-        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+        let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | sync;
         match self {
             Target::Open(fd) | Target::Handle(fd) => {
                 rustix::fs::statx(fd, c"", flags | AtFlags::EMPTY_PATH, wanted())

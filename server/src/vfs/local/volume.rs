@@ -12,7 +12,7 @@ use bytes::Bytes;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{FileAttributes, FileKey, FileTime, VolumeId};
 use parking_lot::Mutex;
-use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Statx, XattrFlags};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags, ResolveFlags, Statx, XattrFlags};
 use rustix::io::Errno;
 
 use super::attribute_cache::{AttributeCache, tells_changes_apart};
@@ -140,27 +140,26 @@ impl Volume {
         Target::Handle(root.as_fd())
             .attribute_names()
             .map_err(|errno| VolumeRefusal::NoProc { reason: errno.to_string() })?;
-        let staging = open_staging(root.as_fd())
-            .map_err(|errno| VolumeRefusal::Staging { path: at(), reason: errno.to_string() })?;
+        let unusable = |errno: Errno| VolumeRefusal::Root { path: at(), reason: errno.to_string() };
+        let no_attributes = |errno: Errno| VolumeRefusal::NoExtendedAttributes {
+            path: at(),
+            reason: errno.to_string(),
+        };
+        let target = Target::Open(root.as_fd());
+        let statx = target.statx().map_err(unusable)?;
+        let profile = profile_of(root.as_fd(), &statx).map_err(unusable)?;
         let marked = VolumeMark::read_in(root.as_fd())
             .map_err(|error| VolumeRefusal::Mark { path: at(), reason: error.to_string() })?;
-        let probed = probe_attributes(staging.as_fd()).and_then(|()| {
-            let target = Target::Open(root.as_fd());
-            let statx = target.statx()?;
-            let identity = match marked {
-                Some(mark) => mark.identity,
-                None => Identity::first_choice(&target)?,
-            };
-            let subvolume = Subvolume::of(&target, &statx)?;
-            let root_id = identity.file_id(&target, &statx)?;
-            Ok((identity, statx, subvolume, root_id))
-        });
-        let (identity, statx, subvolume, root_id) = probed.map_err(|errno| {
-            VolumeRefusal::NoExtendedAttributes { path: at(), reason: errno.to_string() }
-        })?;
+        let identity = match marked {
+            Some(mark) => mark.identity,
+            None => Identity::first_choice(root.as_fd(), profile).map_err(no_attributes)?,
+        };
+        let staging = open_staging(root.as_fd())
+            .map_err(|errno| VolumeRefusal::Staging { path: at(), reason: errno.to_string() })?;
+        probe_attributes(staging.as_fd()).map_err(no_attributes)?;
+        let subvolume = Subvolume::of(&target, &statx).map_err(unusable)?;
+        let root_id = identity.on(profile).file_id(&target, &statx).map_err(no_attributes)?;
         identity.must_be_kept_to(has_birth_time(&statx))?;
-        let profile = profile_of(root.as_fd(), &statx)
-            .map_err(|errno| VolumeRefusal::Root { path: at(), reason: errno.to_string() })?;
         let root_id = root_id | if view == View::Past { OF_THE_PAST } else { 0 };
         let stats_at_once = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS, TMPFS]);
         let changes_exactly = is_one_of(root.as_fd(), &[EXT4, XFS, BTRFS]);
@@ -213,8 +212,15 @@ impl Volume {
 
     /// The key of an object.
     pub(super) fn key_of(&self, target: &Target<'_>, statx: &Statx) -> VfsResult<FileKey> {
-        let id = self.identity.file_id(target, statx).map_err(on("read a file's id"))?;
+        let id = self.identity_of(statx).file_id(target, statx).map_err(on("read a file's id"))?;
         self.key_from_id(id, target, statx)
+    }
+
+    /// How the object whose stat data is `statx` is identified.
+    pub(super) fn identity_of(&self, statx: &Statx) -> Identity {
+        // The kernel's CephFS client gives each snapshot a device number of its own.
+        let is_same_storage = self.subvolume.has(statx) || self.view == View::Past;
+        self.identity.on(if is_same_storage { self.profile } else { Profile::Other })
     }
 
     /// The key of an object that has the id `id` within its file system.
@@ -240,7 +246,10 @@ impl Volume {
             View::Now { .. } => 0,
         };
         let difference = self.subvolume.difference(target, &statx).map_err(on(FAILED))?;
-        let known = identity::known_ids(target, &statx).map_err(on(FAILED))?;
+        let mut known = identity::known_ids(target, &statx).map_err(on(FAILED))?;
+        if self.identity_of(&statx) == Identity::Inode {
+            known.push(Identity::Inode.file_id(target, &statx).map_err(on(FAILED))?);
+        }
         Ok(known.into_iter().any(|known| (known ^ difference ^ id) & !ignored == 0))
     }
 
@@ -394,8 +403,22 @@ impl Volume {
 
     /// Opens the object at `place` as a handle, if it still has the key of `place`. Also returns its stat data.
     pub(super) fn open_handle(&self, place: &FileRef) -> VfsResult<(OwnedFd, Statx)> {
+        self.open_checked(place, AtFlags::STATX_SYNC_AS_STAT)
+    }
+
+    /// Like [`Volume::open_handle`], but of the stat data only device, inode and kind are certain. Those never change,
+    /// so CephFS need not be asked for them.
+    pub(super) fn open_handle_for_kind(&self, place: &FileRef) -> VfsResult<(OwnedFd, Statx)> {
+        match self.identity.on(self.profile) {
+            Identity::Inode => self.open_checked(place, AtFlags::STATX_DONT_SYNC),
+            Identity::BirthTime | Identity::Kept => self.open_handle(place),
+        }
+    }
+
+    fn open_checked(&self, place: &FileRef, sync: AtFlags) -> VfsResult<(OwnedFd, Statx)> {
         let other = |found| VfsError::Replaced { expected: place.key, found };
-        let (handle, statx, found) = self.handle_at(&place.path)?.ok_or(other(None))?;
+        let opened = retry_gone(|| self.try_handle_at(&place.path, sync))?;
+        let (handle, statx, found) = opened.ok_or(other(None))?;
         if found != place.key {
             return Err(other(Some(found)));
         }
@@ -407,33 +430,40 @@ impl Volume {
         &self,
         path: &VolumePath,
     ) -> VfsResult<Option<(OwnedFd, Statx, FileKey)>> {
-        retry_gone(|| self.try_handle_at(path))
+        retry_gone(|| self.try_handle_at(path, AtFlags::STATX_SYNC_AS_STAT))
     }
 
-    fn try_handle_at(&self, path: &VolumePath) -> VfsResult<Option<(OwnedFd, Statx, FileKey)>> {
+    fn try_handle_at(
+        &self,
+        path: &VolumePath,
+        sync: AtFlags,
+    ) -> VfsResult<Option<(OwnedFd, Statx, FileKey)>> {
         let handle = match self.open_path(path, OFlags::PATH | OFlags::NOFOLLOW) {
             Ok(handle) => handle,
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
             Err(errno) => return Err(on("open")(errno)),
         };
         let target = Target::Handle(handle.as_fd());
-        let statx = target.statx().map_err(on("statx"))?;
+        let statx = target.statx_with(sync).map_err(on("statx"))?;
         let key = self.key_of(&target, &statx)?;
         Ok(Some((handle, statx, key)))
     }
 
     /// Opens a directory as a handle, if it still has the key of `dir`.
     pub(super) fn open_dir(&self, dir: &DirRef) -> VfsResult<OwnedFd> {
-        self.open_dir_with_stat(dir).map(|(handle, _)| handle)
+        must_be_directory(self.open_handle_for_kind(&dir.place())?).map(|(handle, _)| handle)
     }
 
     /// Opens a directory like [`Volume::open_dir`], and returns its stat data, too.
     pub(super) fn open_dir_with_stat(&self, dir: &DirRef) -> VfsResult<(OwnedFd, Statx)> {
-        let (handle, statx) = self.open_handle(&dir.place())?;
-        match kind_of(&statx) {
-            Some(FileKind::Directory) => Ok((handle, statx)),
-            _ => Err(VfsError::NotADirectory),
-        }
+        must_be_directory(self.open_handle(&dir.place())?)
+    }
+}
+
+fn must_be_directory((handle, statx): (OwnedFd, Statx)) -> VfsResult<(OwnedFd, Statx)> {
+    match kind_of(&statx) {
+        Some(FileKind::Directory) => Ok((handle, statx)),
+        _ => Err(VfsError::NotADirectory),
     }
 }
 

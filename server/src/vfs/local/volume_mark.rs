@@ -11,14 +11,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use holdfast_proto::types::{Guid, VolumeId};
-use rustix::fs::{AtFlags, CWD, Mode, OFlags};
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::create;
+use super::file_system::profile_of;
 use super::hidden_folders::open_staging;
 use super::identity::{Identity, has_birth_time, has_kept_id};
 use super::names::move_without_replacing;
+use super::profile::Profile;
 use super::target::Target;
 use super::volume::{beneath, retry};
 use crate::input::{self, SizeLimit};
@@ -27,6 +29,9 @@ use crate::vfs::name_rules::{STAGING_FOLDER, STREAMS_FOLDER};
 /// Name of the mark's file in the staging folder.
 const MARK_FILE: &str = "volume";
 const MARK_MODE: Mode = Mode::RUSR.union(Mode::WUSR).union(Mode::RGRP).union(Mode::ROTH);
+
+/// Attribute of the root that records the choice of [`Identity::Inode`] for nodes that open the volume before it has a mark.
+const INODE_IDS_ATTRIBUTE: &str = "user.holdfast.inode-ids";
 
 const HEADER: &str =
     "# Holdfast knows this volume by this file. Move, copy and restore it with the volume.\n";
@@ -91,7 +96,7 @@ impl VolumeMark {
     /// The storage does not let the file be written.
     pub fn begin(root: &Path, cluster: Guid, volume: VolumeId, mark: Guid) -> io::Result<bool> {
         let root = open_root(root)?;
-        let identity = Identity::first_choice(&Target::Open(root.as_fd()))?;
+        let identity = first_identity(root.as_fd())?;
         let staging = open_staging(root.as_fd())?;
         let made = VolumeMark { cluster, volume, mark, adopted: false, identity };
         let aside = made.write_aside(staging.as_fd())?;
@@ -121,7 +126,7 @@ impl VolumeMark {
         };
         let identity = match &before {
             Some(before) => before.identity,
-            None => Identity::first_choice(&Target::Open(root_fd.as_fd()))?,
+            None => first_identity(root_fd.as_fd())?,
         };
         VolumeMark { cluster, volume, mark, adopted: true, identity }.replace(root)?;
         if before.is_some_and(|before| before.cluster != cluster) {
@@ -182,11 +187,25 @@ fn open_root(root: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::openat(CWD, root, flags, Mode::empty())?)
 }
 
+fn first_identity(root: BorrowedFd<'_>) -> Result<Identity, Errno> {
+    Identity::first_choice(root, profile_of(root, &Target::Open(root).statx()?)?)
+}
+
 impl Identity {
     /// How the files of a volume without a mark are identified. A released program that has served
-    /// the volume made a choice, which stays, whatever the storage reports by now.
-    pub(super) fn first_choice(root: &Target<'_>) -> Result<Identity, Errno> {
+    /// the volume made a choice, which stays, whatever the storage reports by now. The staging folder
+    /// shows that one has, and must therefore be created after this call.
+    pub(super) fn first_choice(root: BorrowedFd<'_>, profile: Profile) -> Result<Identity, Errno> {
+        let (staging, root) = (Target::Child(root, STAGING_FOLDER), &Target::Open(root));
         let statx = root.statx()?;
+        if profile.is_cephfs() {
+            if matches!(staging.statx(), Err(Errno::NOENT)) && !has_kept_id(root, statx.stx_ino)? {
+                root.set_attribute(INODE_IDS_ATTRIBUTE, b"1", XattrFlags::empty())?;
+            }
+            if root.attribute(INODE_IDS_ATTRIBUTE)?.is_some() {
+                return Ok(Identity::Inode);
+            }
+        }
         if !has_birth_time(&statx) {
             return Ok(Identity::Kept);
         }
@@ -220,7 +239,6 @@ mod tests {
     use super::super::tests::Scratch;
     use super::super::{LocalVolume, VolumeRefusal};
     use super::*;
-    use rustix::fs::XattrFlags;
 
     const OWN: Guid = Guid([1; 16]);
 
@@ -275,6 +293,19 @@ mod tests {
         mark.replace(scratch.path()).unwrap();
         assert_eq!(identity(&scratch), Identity::Kept);
         target.set_attribute(ID_ATTRIBUTE, b"other", XattrFlags::empty()).unwrap();
+    }
+
+    #[test]
+    fn only_new_volumes_on_cephfs_are_identified_by_inode() {
+        let (new, served) = (Scratch::new(), Scratch::new());
+        let [new, served] = [&new, &served].map(|scratch| open_root(scratch.path()).unwrap());
+        let choice =
+            |root: &OwnedFd| Identity::first_choice(root.as_fd(), Profile::CephKernel).unwrap();
+        open_staging(served.as_fd()).unwrap();
+        assert_eq!(choice(&served), Identity::BirthTime);
+        assert_eq!(choice(&new), Identity::Inode);
+        open_staging(new.as_fd()).unwrap();
+        assert_eq!(choice(&new), Identity::Inode, "the second node chooses alike");
     }
 
     #[test]

@@ -24,6 +24,16 @@ use crate::vfs::{
 use holdfast_proto::fsctl::{ReparsePoint, ReparseTag};
 use holdfast_proto::types::FileKey;
 
+/// What the caller does with the last component of a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Open,
+    /// Creates it if it is missing, after it has reserved the name.
+    Create,
+    /// Reports its metadata, including [`Entry::ea_size`], without opening it.
+    Query,
+}
+
 impl Volume {
     /// The directory that a share exports.
     pub(super) fn share_root(&self, path: &VolumePath) -> VfsResult<DirRef> {
@@ -87,13 +97,20 @@ impl Volume {
     }
 
     /// Looks up the last component of a path.
-    pub(super) fn resolve_in(&self, parent: &Parent, missing: Missing) -> VfsResult<Resolved> {
+    pub(super) fn resolve_in(&self, parent: &Parent, purpose: Purpose) -> VfsResult<Resolved> {
         let Parent { fd, dir, way, security, name, depth } = parent;
+        let missing = match purpose {
+            Purpose::Create => Missing::IsReserved,
+            Purpose::Open | Purpose::Query => Missing::IsFinal,
+        };
+        let look = |volume: &Volume, dir: BorrowedFd<'_>, name: &str| {
+            retry_gone(|| volume.examine_leaf(dir, name, purpose))
+        };
         let is_new =
             missing == Missing::IsReserved && self.spellings.lacks(fd.as_fd(), dir.key, name)?;
         let found = match is_new {
             true => None,
-            false => self.find(fd.as_fd(), dir.key, name, missing, Volume::looked_into)?,
+            false => self.find(fd.as_fd(), dir.key, name, missing, look)?,
         };
         if found.is_none() {
             self.leads_on(fd.as_fd(), *depth)?;
@@ -218,14 +235,19 @@ impl Volume {
 
     /// The entry with exactly this name, with its reparse point and security descriptor. All of
     /// them must belong to the same object.
-    fn looked_into(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<Leaf>> {
-        retry_gone(|| self.try_looking_into(dir, name))
-    }
-
-    fn try_looking_into(&self, dir: BorrowedFd<'_>, name: &str) -> VfsResult<Option<Leaf>> {
+    fn examine_leaf(
+        &self,
+        dir: BorrowedFd<'_>,
+        name: &str,
+        purpose: Purpose,
+    ) -> VfsResult<Option<Leaf>> {
         let Some((fd, statx)) = open_entry(dir, name)? else { return Ok(None) };
         let target = Target::Handle(fd.as_fd());
-        let Some(entry) = self.shown_with(&target, &statx, name)? else { return Ok(None) };
+        let entry = match purpose {
+            Purpose::Query => self.listed(&target, &statx, name)?,
+            Purpose::Open | Purpose::Create => self.shown_with(&target, &statx, name)?,
+        };
+        let Some(entry) = entry else { return Ok(None) };
         let reparse_point = match entry.stat.reparse_tag {
             ReparseTag::NONE => None,
             _ => reparse_point(&target, entry.stat.kind)?,

@@ -175,6 +175,11 @@ async fn pass<'a>(
 
 /// Reads the metadata of the open's file. No descriptor is opened for that.
 pub async fn look(node: &Node, open: &LocalOpen) -> Result<FileStat, Unreached> {
+    if let Some(entry) = &open.entry {
+        let permit = node.gate.enter(open.open, open.file, &Io::Other).await?;
+        node.gate.leave(permit).await?;
+        return Ok(entry.stat);
+    }
     if open.descriptor.is_open() {
         let file = enter(node, open, &Io::Other).await?;
         let stat = file.stat().await;

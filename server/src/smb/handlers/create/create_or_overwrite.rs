@@ -16,6 +16,7 @@ use tracing::warn;
 use super::open_existing::{Found, terms_for};
 use super::open_path::Attempt;
 use super::plan::OpenPlan;
+use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay, rights};
 use crate::access;
 use crate::node::active_work::WorkItem;
@@ -237,7 +238,8 @@ async fn grant(
             {
                 clear_mark(ctx, intent, &grant, place);
             }
-            Box::pin(register_open::finish_new(ctx, *grant, plan.answers, file.opened)).await
+            let known = file.opened.map(KnownFile::Opened);
+            Box::pin(register_open::finish_with(ctx, *grant, plan.answers, known)).await
         }
         // The session has ended meanwhile. The open waits for its client, or is closed.
         Settled::Decided(Outcome::Done | Outcome::Closed { .. }) => {
@@ -310,6 +312,8 @@ fn new_node(
     if kind == FileKind::File {
         attributes |= FileAttributes::ARCHIVE;
     }
+    let state = ctx.node.cluster.state();
+    let delegation = state.delegation(resolved.parent.key);
     Ok(NewNode {
         allocation: if kind == FileKind::File { plan.new_file.allocation } else { 0 },
         security: Some(security(ctx, plan, resolved)?),
@@ -319,6 +323,7 @@ fn new_node(
         },
         attributes_extended: list.map(extended_attributes::parse).transpose()?.unwrap_or_default(),
         stable: ctx.tree.settings.continuously_available,
+        in_own_directory: delegation.is_some_and(|it| it.holder == ctx.node.cluster.life()),
         ..NewNode::new(kind, attributes)
     })
 }

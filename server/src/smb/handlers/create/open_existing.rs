@@ -1,24 +1,43 @@
 //! Opens an existing file without changing its content, by one command. A transient open needs none.
 
+use std::sync::{Arc, Weak};
+
 use holdfast_cluster::command::{Command, OpenTerms, Place};
 use holdfast_cluster::outcome::{Outcome, Refusal};
-use holdfast_cluster::state::TransientOpen;
+use holdfast_cluster::state::{State, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_proto::types::LeaseState;
 
 use super::open_path::Attempt;
 use super::plan::OpenPlan;
+use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay};
 use crate::node::change_notify::directory_leases;
 use crate::node::peers::open_owner::BoundOpen;
 use crate::node::request::submit::Settled;
-use crate::node::request::{Failure, RequestContext};
-use crate::vfs::{FileKind, FileStat};
+use crate::node::request::{Failure, OpenUse, RequestContext};
+use crate::vfs::{Entry, FileKind, FileStat};
 
 /// The file that was found under the name.
 pub(super) struct Found {
     pub stat: FileStat,
     pub place: Place,
+    pub observed: Option<ObservedEntry>,
+}
+
+/// A file's complete entry, and the replica as it was before the storage returned the entry.
+pub(super) struct ObservedEntry {
+    pub entry: Entry,
+    pub state: Weak<State>,
+}
+
+impl ObservedEntry {
+    /// The entry, if the replica is still the same. The state that has allowed a transient open was then in force when the
+    /// entry was read, so the open counts as made at that moment. Otherwise the file may have been pending deletion then.
+    fn if_current(&self, ctx: &RequestContext) -> Option<KnownFile> {
+        let is_current = self.state.as_ptr() == Arc::as_ptr(&ctx.node.cluster.state());
+        is_current.then(|| KnownFile::Entry(self.entry.clone()))
+    }
 }
 
 impl Found {
@@ -53,11 +72,12 @@ pub(super) async fn run(
         place: found.place.clone(),
         directory: found.stat.kind == FileKind::Directory,
     };
-    if let Some(open) = TransientOpen::of(&command).filter(|_| ctx.info.queried_and_closed)
+    if let Some(open) = TransientOpen::of(&command).filter(|_| ctx.info.open_use != OpenUse::Other)
         && ctx.node.cluster.allows_transient(&command).await?
     {
         let grant = open.grant(ctx.node.next_volatile());
-        return Box::pin(register_open::finish(ctx, grant, plan.answers)).await;
+        let known = found.observed.as_ref().and_then(|observed| observed.if_current(ctx));
+        return Box::pin(register_open::finish_with(ctx, grant, plan.answers, known)).await;
     }
     let repeatable = plan.terms.create_guid.is_some();
     match app_instance::decide(ctx, command, repeatable).await? {

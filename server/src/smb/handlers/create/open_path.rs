@@ -2,6 +2,8 @@
 //!
 //! The name may change between the lookup and the cluster's decision. Then it is looked up again.
 
+use std::sync::Arc;
+
 use holdfast_cluster::command::OpenTerms;
 use holdfast_cluster::state::{Open, State};
 use holdfast_proto::NtStatus;
@@ -11,11 +13,11 @@ use holdfast_proto::types::{
 };
 
 use super::links::{self, AtTheEnd};
-use super::open_existing::{self, Found};
+use super::open_existing::{self, Found, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, Rights};
 use super::{create_or_overwrite, stream, symlink};
-use crate::node::request::{Failure, HandlerResult, RequestContext};
+use crate::node::request::{Failure, HandlerResult, OpenUse, RequestContext};
 use crate::node::session::Tree;
 use crate::node::{duties, places};
 use crate::vfs::unix_rights::security_of_share;
@@ -65,14 +67,23 @@ async fn attempt_as_told(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attemp
     if let Some((name, path)) = plan.stream() {
         return Box::pin(stream::attempt(ctx, plan, path, name)).await;
     }
+    let state = needs_only_entry(ctx, plan).then(|| Arc::downgrade(&ctx.node.cluster.state()));
     let mut resolved = resolve(ctx, plan, &plan.components).await?;
     if let Some(leaf) = &resolved.leaf {
-        return existing(ctx, plan, &resolved, leaf).await;
+        let observed = state.map(|state| ObservedEntry { entry: leaf.clone(), state });
+        return existing(ctx, plan, &resolved, leaf, observed).await;
     }
     if let Some(name) = ctx.node.tunnel.long_name(resolved.parent.key, &resolved.name) {
         resolved.name = name;
     }
     Box::pin(missing(ctx, plan, &resolved)).await
+}
+
+/// True if the file's directory entry answers this CREATE and the rest of its compound.
+fn needs_only_entry(ctx: &RequestContext, plan: &OpenPlan) -> bool {
+    ctx.info.open_use == OpenUse::EntryQueried
+        && !plan.terms.disposition.creates()
+        && plan.answers.max_access.is_none()
 }
 
 /// Returns the plan with a path that has no links; `None` if there were none. Deleting or renaming
@@ -124,6 +135,9 @@ pub(super) async fn resolve(
     let permit = ctx.node.gate.enter_to_look().await?;
     let resolved = match plan.terms.disposition.creates() {
         true => volume.resolve_new(by, root, &components).await,
+        false if needs_only_entry(ctx, plan) => {
+            volume.resolve_with_ea_size(by, root, &components).await
+        }
         false => volume.resolve(by, root, &components).await,
     };
     drop(permit);
@@ -164,7 +178,7 @@ async fn open_root(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attempt, Fai
     drop(permit);
     let rights = Rights::of_root(kept.as_ref(), ctx.session.token())?;
     let access = rights::grant(rights, &stat, plan, ctx.tree.maximal_access)?;
-    let found = Found { stat, place: places::of_root(&ctx.tree.root) };
+    let found = Found { stat, place: places::of_root(&ctx.tree.root), observed: None };
     Box::pin(open_existing::run(ctx, &plan.granted(access), &found)).await
 }
 
@@ -173,13 +187,15 @@ pub(super) async fn existing(
     plan: &OpenPlan,
     resolved: &Resolved,
     leaf: &Entry,
+    observed: Option<ObservedEntry>,
 ) -> Result<Attempt, Failure> {
     let terms = &plan.terms;
     check_kind(leaf.stat.kind, terms)?;
     if leaf.stat.kind == FileKind::File {
         plan.check_name_of_file()?;
     }
-    let found = Found { stat: leaf.stat, place: places::child(&resolved.parent, &leaf.name) };
+    let place = places::child(&resolved.parent, &leaf.name);
+    let found = Found { stat: leaf.stat, place, observed };
     if terms.disposition == CreateDisposition::CREATE {
         // Only the cluster knows whether an earlier sending of this request has made the file.
         if terms.create_guid.is_some() && terms.replay {

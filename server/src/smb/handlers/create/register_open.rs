@@ -29,7 +29,7 @@ use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::{ChannelGauges, LocalOpen, OpenState, SearchState, SessionOpen};
 use crate::ports::PeerRequest;
-use crate::vfs::{VfsError, VfsFile};
+use crate::vfs::{Entry, VfsError, VfsFile};
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may ask for it again.
@@ -38,15 +38,23 @@ pub(super) async fn finish(
     grant: OpenGrant,
     answers: Answers,
 ) -> Result<Attempt, Failure> {
-    finish_new(ctx, grant, answers, None).await
+    finish_with(ctx, grant, answers, None).await
 }
 
-/// Does the same as [`finish`] for a file that this request has created. `opened`: the file, if it is still open.
-pub(super) async fn finish_new(
+/// What a request has of its file already, and need not get from the storage again.
+pub(super) enum KnownFile {
+    /// The request has created the file, which is still open.
+    Opened(Arc<dyn VfsFile>),
+    /// See [`LocalOpen::entry`].
+    Entry(Entry),
+}
+
+/// Does the same as [`finish`], with fewer calls to the storage.
+pub(super) async fn finish_with(
     ctx: &RequestContext,
     mut grant: OpenGrant,
     answers: Answers,
-    opened: Option<Arc<dyn VfsFile>>,
+    known: Option<KnownFile>,
 ) -> Result<Attempt, Failure> {
     let node = &ctx.node;
     // A repetition of the request may be working on the same open.
@@ -62,7 +70,7 @@ pub(super) async fn finish_new(
             BoundOpen { open: grant.open, owner: node.cluster.life(), session: ctx.session.id };
         return Box::pin(ask_owner(ctx, asked)).await.map(|_| Attempt::LookAgain);
     }
-    let failure = match serve(ctx, &mut grant, answers, opened).await {
+    let failure = match serve(ctx, &mut grant, answers, known).await {
         Ok((local, told)) => {
             return Ok(Attempt::Answered(Ok(respond::answer(&local, &grant, answers, told))));
         }
@@ -114,16 +122,19 @@ async fn serve(
     ctx: &RequestContext,
     grant: &mut OpenGrant,
     answers: Answers,
-    opened: Option<Arc<dyn VfsFile>>,
+    known: Option<KnownFile>,
 ) -> Result<(Arc<LocalOpen>, Told), Unserved> {
     // From here on the end of the session finds the open in the log, and seals and drains it.
     if ctx.session.is_closing() {
         return Err(GateError::Closed.into());
     }
-    let local = Arc::new(local_open(ctx, grant));
-    if let Some(file) = opened {
-        descriptors::keep(local.as_ref(), file);
+    let mut local = local_open(ctx, grant);
+    match known {
+        Some(KnownFile::Opened(file)) => descriptors::keep(&local, file),
+        Some(KnownFile::Entry(entry)) => local.entry = Some(entry),
+        None => {}
     }
+    let local = Arc::new(local);
     pass_barrier(ctx, grant).await?;
     if grant.directory {
         Box::pin(watch_leased_directory(ctx, grant, &local)).await?;
@@ -162,7 +173,7 @@ async fn find_file(
     answers: Answers,
 ) -> Result<Told, Unserved> {
     let find = async {
-        if !grant.attached {
+        if !grant.attached && local.entry.is_none() {
             match descriptors::enter(&ctx.node, local, &Io::Other).await {
                 Err(Unreached::Storage(VfsError::TooManyOpenFiles))
                     if grant.action != CreateAction::Opened => {}
@@ -278,6 +289,7 @@ fn local_open(ctx: &RequestContext, grant: &OpenGrant) -> LocalOpen {
         root: ctx.tree.root.path.clone(),
         file: grant.file,
         descriptor: Descriptor::new(&ctx.node.descriptors, volatile, grant.open),
+        entry: None,
         directory: grant.directory,
         access: grant.access,
         create_options: grant.create_options,

@@ -48,7 +48,7 @@ pub(super) async fn attempt(
     let (parent, name, security) = (owner.file, name.to_owned(), owner.security);
     let resolved = Resolved { parent, name, leaf, reparse_point: None, security };
     match &resolved.leaf {
-        Some(leaf) => existing(ctx, plan, &resolved, leaf).await,
+        Some(leaf) => existing(ctx, plan, &resolved, leaf, None).await,
         None => missing(ctx, plan, &resolved, &owner.stat).await,
     }
 }

@@ -4,7 +4,7 @@ use crate::vfs::foreign_names;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::*;
-use holdfast_proto::msg::query_info::QueryInfoRequest;
+use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::types::{AccessMask, Dialect};
 
 use super::{Answer, extended_attributes, fit, serial_number};
@@ -15,6 +15,12 @@ use crate::smb::handlers::set_info::open_mode;
 use crate::vfs::short_names::short_name;
 use crate::vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
+/// True if the file's [`Entry`](crate::vfs::Entry) has all that the request asks for.
+pub fn is_answered_by_entry(request: &QueryInfoRequest) -> bool {
+    request.info_type == InfoType::FILE
+        && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)
+}
+
 pub(super) async fn answer(
     ctx: &RequestContext,
     open: &LocalOpen,
@@ -23,23 +29,42 @@ pub(super) async fn answer(
 ) -> Result<Answer, Failure> {
     let class = Class(request.file_info_class);
     check_access(class, open)?;
-    let stat = links::as_told(&ctx.tree, ctx.node.issuer(), open, file.stat().await?).await;
+    let stat = file.stat().await?;
+    let ea_size = match class {
+        Class::FULL_EA => return extended_attributes::answer(open, file, request).await,
+        Class::STREAM => return fit(&streams(file).await?, request),
+        Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
+        _ => 0,
+    };
+    answer_from_entry(ctx, open, stat, ea_size, request).await
+}
+
+/// Answers a request for which [`is_answered_by_entry`] is true.
+pub(super) async fn answer_from_entry(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    stat: FileStat,
+    ea_size: u32,
+    request: &QueryInfoRequest,
+) -> Result<Answer, Failure> {
+    let class = Class(request.file_info_class);
+    check_access(class, open)?;
+    let stat = links::as_told(&ctx.tree, ctx.node.issuer(), open, stat).await;
+    let ea = FileEaInformation { ea_size };
     match class {
         Class::BASIC => fit(&basic(&stat), request),
         Class::STANDARD => fit(&standard(ctx, open, &stat), request),
         Class::INTERNAL => fit(&internal(&stat), request),
-        Class::EA => fit(&ea(file).await?, request),
+        Class::EA => fit(&ea, request),
         Class::ACCESS => fit(&FileAccessInformation { access: open.access }, request),
         Class::POSITION => fit(&position(open), request),
         Class::MODE => fit(&mode(open), request),
         Class::ALIGNMENT => fit(&FileAlignmentInformation::default(), request),
-        Class::ALL_INFORMATION => fit(&all(ctx, open, file, &stat).await?, request),
-        Class::FULL_EA => extended_attributes::answer(open, file, request).await,
+        Class::ALL_INFORMATION => fit(&all(ctx, open, &stat, ea), request),
         Class::ALTERNATE_NAME => fit(&alternate_name(ctx, open)?, request),
         // 3.3.5.20.1: earlier dialects do not have this class.
         Class::NORMALIZED_NAME if !speaks_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
         Class::NORMALIZED_NAME => fit(&FileNameInformation { name: name(ctx, open) }, request),
-        Class::STREAM => fit(&streams(file).await?, request),
         Class::COMPRESSION => fit(&compression(&stat), request),
         Class::NETWORK_OPEN => fit(&network_open(&stat), request),
         Class::ATTRIBUTE_TAG => fit(&attribute_tag(&stat), request),
@@ -102,10 +127,10 @@ fn internal(stat: &FileStat) -> FileInternalInformation {
     FileInternalInformation { index_number: stat.index_number() }
 }
 
-async fn ea(file: &dyn VfsFile) -> Result<FileEaInformation, Failure> {
+async fn read_ea_size(file: &dyn VfsFile) -> Result<u32, Failure> {
     let attributes = file.extended_attributes().await?;
     let lengths = attributes.iter().map(|(name, value)| (name.len(), value.len()));
-    Ok(FileEaInformation { ea_size: ea_size(lengths) })
+    Ok(ea_size(lengths))
 }
 
 fn position(open: &LocalOpen) -> FilePositionInformation {
@@ -116,23 +141,23 @@ fn mode(open: &LocalOpen) -> FileModeInformation {
     FileModeInformation { mode: open_mode::of(open).bits() }
 }
 
-async fn all(
+fn all(
     ctx: &RequestContext,
     open: &LocalOpen,
-    file: &dyn VfsFile,
     stat: &FileStat,
-) -> Result<FileAllInformation, Failure> {
-    Ok(FileAllInformation {
+    ea: FileEaInformation,
+) -> FileAllInformation {
+    FileAllInformation {
         basic: basic(stat),
         standard: standard(ctx, open, stat),
         internal: internal(stat),
-        ea: ea(file).await?,
+        ea,
         access: FileAccessInformation { access: open.access },
         position: position(open),
         mode: mode(open),
         alignment: FileAlignmentInformation::default(),
         name: FileNameInformation { name: format!("\\{}", name(ctx, open)) },
-    })
+    }
 }
 
 /// The path below the share as clients get it, with backslashes between components.

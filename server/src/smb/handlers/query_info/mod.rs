@@ -17,6 +17,7 @@ use crate::node::opens::descriptors;
 use crate::node::opens::gate::Io;
 use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
 use crate::node::session::LocalOpen;
+pub use file::is_answered_by_entry;
 pub(super) use filesystem::serial_number;
 
 /// The status, and the information as far as it fits into the client's buffer.
@@ -34,19 +35,33 @@ pub async fn handle(
     if request.output_buffer_length > limits::MAX_IO_SIZE {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
-    let file = descriptors::enter(&ctx.node, &open, &Io::Other).await?;
+    let answer = match open.entry.as_ref().filter(|_| is_answered_by_entry(&request)) {
+        Some(entry) => {
+            let stat = descriptors::look(&ctx.node, &open).await?;
+            file::answer_from_entry(&ctx, &open, stat, entry.ea_size, &request).await?
+        }
+        None => answer_from_storage(&ctx, &open, &request).await?,
+    };
+    let response = QueryInfoResponse { output: answer.output };
+    Ok(Reply::success(response).with_status(answer.status))
+}
+
+async fn answer_from_storage(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    request: &QueryInfoRequest,
+) -> Result<Answer, Failure> {
+    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
     let answer = match request.info_type {
-        InfoType::FILE => file::answer(&ctx, &open, &*file, &request).await,
-        InfoType::FILESYSTEM => filesystem::answer(&ctx, &open, &request).await,
-        InfoType::SECURITY => security::answer(&open, &*file, &request).await,
+        InfoType::FILE => file::answer(ctx, open, &*file, request).await,
+        InfoType::FILESYSTEM => filesystem::answer(ctx, open, request).await,
+        InfoType::SECURITY => security::answer(open, &*file, request).await,
         // Quotas are not supported.
         InfoType::QUOTA => Err(NtStatus::NOT_SUPPORTED.into()),
         _ => Err(NtStatus::INVALID_PARAMETER.into()),
     };
     file.leave().await?;
-    let answer = answer?;
-    let response = QueryInfoResponse { output: answer.output };
-    Ok(Reply::success(response).with_status(answer.status))
+    answer
 }
 
 /// Encodes as much of the information as the client's buffer has room for (3.3.5.20.1).

@@ -2,7 +2,7 @@
 //! streams, named after the file's id. Each stream in it is a file that is named after the id of the stream.
 //!
 //! A crash can leave a file to which no pointer leads. It is overwritten when the stream is moved
-//! there again, and removed with its owner at the latest.
+//! there again, and removed with its owner, or by [`super::collecting`].
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, Statx, XattrFlags};
 use rustix::io::Errno;
 
 use super::Source;
-use super::attribute::Pointer;
+use super::attribute::{Pointer, stream_of};
 use crate::vfs::byte_names::text_of;
 use crate::vfs::local::copying;
 use crate::vfs::local::errno::on;
@@ -116,6 +116,13 @@ impl Volume {
         rustix::fs::fsync(&made).map_err(sync_failed)?;
         self.sync_folder(&folder).map_err(sync_failed)?;
         Ok(made)
+    }
+
+    /// False if the folder of an object's streams need not be looked for. CephFS would ask its metadata server for the
+    /// folder, but has the object's attributes in its cache. What a crash has left in the folder is then only collected later.
+    pub(in crate::vfs::local) fn may_have_external(&self, owner: &Target<'_>) -> bool {
+        let has_no_stream = |names: Vec<String>| names.iter().all(|name| stream_of(name).is_none());
+        !(self.profile.is_cephfs() && owner.attribute_names().is_ok_and(has_no_stream))
     }
 
     /// Removes the file of a stream. Succeeds if there is none.

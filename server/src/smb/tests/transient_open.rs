@@ -1,0 +1,84 @@
+//! Compounds that open a file only to read its attributes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::future::BoxFuture;
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::msg::Request;
+use holdfast_proto::types::{AccessMask, FileTime, VolumeId};
+use parking_lot::Mutex;
+
+use super::compound::{chain, read_attributes};
+use super::open_file;
+use crate::smb::testing::{self, WireClient};
+use crate::vfs::Vfs;
+use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
+
+/// A storage that counts its operations.
+#[derive(Default)]
+struct CountingStorage {
+    world: Immediate,
+    operations: AtomicUsize,
+    /// Runs after the next operation was applied, and before its issuer gets the result.
+    interlude: Mutex<Option<BoxFuture<'static, ()>>>,
+}
+
+impl World for CountingStorage {
+    fn now(&self) -> FileTime {
+        self.world.now()
+    }
+
+    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+        self.operations.fetch_add(1, Ordering::Relaxed);
+        let (applied, interlude) =
+            (self.world.submit(operation, apply), self.interlude.lock().take());
+        Box::pin(async move {
+            applied.await;
+            if let Some(interlude) = interlude {
+                interlude.await;
+            }
+        })
+    }
+}
+
+/// The storage and two clients. The second one has the file "f" open.
+async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
+    let storage = Arc::new(CountingStorage::default());
+    let volume: Arc<dyn Vfs> =
+        Arc::new(MemoryVolume::in_world(VolumeId(1), 1 << 30, storage.clone()));
+    let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let reader = WireClient::on_share(&node, "data").await;
+    let mut holder = WireClient::on_share(&node, "data").await;
+    open_file(&mut holder, "f").await;
+    storage.operations.store(0, Ordering::Relaxed);
+    (storage, reader, holder)
+}
+
+#[tokio::test]
+async fn the_lookup_of_the_name_answers_queries_for_attributes() {
+    let (storage, mut reader, _holder) = set_up().await;
+    let mut requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
+    assert_eq!(chain(&mut reader, requests.clone()).await, [NtStatus::SUCCESS; 3]);
+    assert_eq!(storage.operations.swap(0, Ordering::Relaxed), 1);
+
+    let Request::QueryInfo(query) = &mut requests[1] else { panic!("no query") };
+    query.file_info_class = FileInformationClass::STREAM.0;
+    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert!(storage.operations.load(Ordering::Relaxed) > 1, "streams are not in the entry");
+}
+
+#[tokio::test]
+async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
+    let (storage, mut reader, mut holder) = set_up().await;
+    let counter = Arc::clone(&storage);
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        open_file(&mut holder, "g").await;
+        counter.operations.store(0, Ordering::Relaxed);
+    }));
+    let requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
+    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert!(storage.operations.load(Ordering::Relaxed) > 0, "the file was not looked at again");
+}
