@@ -46,6 +46,9 @@ class CephFsLab:
         host.run(f"set -e; cd {KEY_DIRECTORY}\n{manual_block(PAGE, 'install -m 644 ceph.conf')}")
         host.file("/etc/fstab").write_text(manual_block(PAGE, "fuse.ceph"))
         mount_volume(host)
+        self.configure_fence(host)
+
+    def configure_fence(self, host):
         write_configuration(host, manual_block(PAGE, "[fence.cephfs]"))
 
     def boot(self, host):
@@ -83,11 +86,11 @@ def start_services(host):
 
 
 @contextlib.contextmanager
-def open_lab(logs=None):
-    """The running lab. See `open_site`."""
+def open_lab(logs=None, build=CephFsLab):
+    """The running lab, which `build` sets up on a site. See `open_site`."""
     require({"nft": "nftables", "ip": "iproute2", **ceph_cluster.PROGRAMS})
     with open_site(logs) as site:
-        yield CephFsLab(site)
+        yield build(site)
 
 
 def main():

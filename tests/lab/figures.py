@@ -20,11 +20,13 @@ from cephfs_lab import open_lab
 from devcluster import binary
 from first_day import by, manual, said
 from hosts import until
+from speed import measure_speed
 from writer import PASSWORD, SHARE, USER, Damage, LockingWriter, Writer, serves
 
 # Generous, because a host that fails repeatedly is let back in later each time.
 RETURN_LIMIT = 300
 NETWORK_OUTAGE_SECONDS = 6
+VERIFY_NOT_DECIDED = 3
 
 
 @dataclasses.dataclass
@@ -43,7 +45,7 @@ HOST_FAULTS = {
     "mount-death": HostFault(lambda _, host: host.signal_program("ceph-fuse", signal.SIGKILL)),
 }
 STALLED_DAEMONS = {"osd-stall": "ceph-osd", "mds-stall": "ceph-mds"}
-EXPERIMENTS = ["manual", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify"]
+EXPERIMENTS = ["manual", *HOST_FAULTS, *STALLED_DAEMONS, "network-outage", "verify", "speed"]
 
 
 @dataclasses.dataclass
@@ -168,11 +170,14 @@ def follow_manual(lab):
 
 def verify(lab, seconds):
     servers = ",".join(host.address for host in lab.hosts)
-    command = [binary(), "verify", f"//{servers}/{SHARE}", "--user", USER, "--seconds", str(seconds)]
+    command = [binary(), "verify", f"//{servers}/{SHARE}", "--user", USER, "--seconds", str(seconds), "--seed", "1"]
     done = subprocess.run(command, input=f"{PASSWORD}\n", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    if done.returncode != 0:
-        print(done.stdout)
-    return Result("verify", done.stdout.strip().splitlines()[-1], done.returncode == 0)
+    tallies = re.findall(r"^\d+ s: ([1-9]\d* histories passed.*)", done.stdout, re.MULTILINE)
+    # Single histories are too hard for the judge, or too slow on a busy machine.
+    if done.returncode in (0, VERIFY_NOT_DECIDED) and tallies:
+        return Result("verify", f"no wrong answer; {tallies[-1]}", True)
+    print(done.stdout)
+    return Result("verify", done.stdout.strip().splitlines()[-1], False)
 
 
 def run_experiment(lab, name, arguments):
@@ -187,13 +192,15 @@ def run_experiment(lab, name, arguments):
         yield from (measure_stall(lab, name, seconds) for seconds in arguments.stall_seconds)
     elif name == "network-outage":
         yield measure_network_outage(lab)
+    elif name == "speed":
+        yield from (Result(workload, figures, True) for workload, figures in measure_speed(lab))
     else:
         yield verify(lab, arguments.verify_seconds)
 
 
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--short", action="store_true", help="defaults of 1 round, stalls of 8 s and 10 s of verify")
+    parser.add_argument("--short", action="store_true", help="1 round, stalls of 8 s, 10 s of verify, no speed")
     parser.add_argument(
         "--only", nargs="+", choices=EXPERIMENTS, default=EXPERIMENTS, metavar="NAME", help="%(choices)s"
     )
@@ -202,7 +209,7 @@ def parse_arguments():
     parser.add_argument("--verify-seconds", type=int, default=1200, help="default: 1200")
     parser.add_argument("--logs", type=pathlib.Path, metavar="DIR", help="keep the logs of all hosts there")
     if parser.parse_args().short:
-        parser.set_defaults(rounds=1, stall_seconds=[8], verify_seconds=10)
+        parser.set_defaults(rounds=1, stall_seconds=[8], verify_seconds=10, only=EXPERIMENTS[:-1])
     arguments = parser.parse_args()
     if min(arguments.rounds, arguments.verify_seconds, *arguments.stall_seconds) < 1:
         parser.error("rounds and seconds must be at least 1")
@@ -220,8 +227,8 @@ def main():
         print()
         for result in results:
             print(f"{'ok  ' if result.has_passed else 'FAIL'}  {result.name:<20}  {result.figures}")
-        if not all(result.has_passed for result in results):
-            raise AssertionError("not every experiment has passed")
+        if failures := [f"{result.name}: {result.figures}" for result in results if not result.has_passed]:
+            raise AssertionError("; ".join(failures))
     return 0
 
 
