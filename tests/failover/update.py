@@ -24,7 +24,7 @@ from drain import holdfast
 from membership import Load, Members, Reopener, refused, until
 from runner import check, new_client
 from smbprotocol.connection import SigningAlgorithms
-from update_clients import DELEGATION_REQUESTED, LOG_DELEGATIONS, DelegatedOpen, KernelMount, file_ids
+from update_clients import LOG_DELEGATIONS, DelegatedOpen, KernelMount, file_ids
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "linux_client"))
 
@@ -124,8 +124,6 @@ def main():
                 held.check_reconnects(1)
             for node in range(1, cluster.count + 1):
                 check(first or file_ids(cluster, node, names) == ids, f"node {node} reports other file ids")
-                log = (cluster.dir / f"serve{node}.log").read_text()
-                check(DELEGATION_REQUESTED not in log, f"node {node} asks for delegations")
             if mount:
                 mount.finish()
             check(signing_algorithms(load) == {SigningAlgorithms.AES_CMAC}, "a session still signs with AES-GMAC")

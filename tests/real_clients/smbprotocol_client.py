@@ -36,8 +36,8 @@ def applied(cluster):
     return json.loads(subprocess.run(words, check=True, capture_output=True, timeout=20).stdout)["applied"]
 
 
-def entries_of_short_opens(cluster, most_unless_persistent=2.4):
-    """An open and a close cost one log entry each. The counts hold on any machine."""
+def entries_of_short_opens(cluster, most_unless_persistent=0.5):
+    """Where one node works alone, only what must survive it costs log entries. The counts hold on any machine."""
     client = new_client(cluster, 1)
     client.open("first.dat", persistent=False).close()
     time.sleep(1)
@@ -49,18 +49,18 @@ def entries_of_short_opens(cluster, most_unless_persistent=2.4):
         check(each <= most, f"{each} log entries to open and close a file, persistent: {persistent}")
 
 
-def entries_with_delegation(_cluster):
-    """Only what must survive the node costs log entries, where one node with delegation works alone."""
+def entries_without_delegation(_cluster):
+    """An open and a close cost one log entry each."""
     with DevCluster() as cluster:
         settings = cluster.node_dir(1) / "node.toml"
-        settings.write_text(settings.read_text().replace("[cluster]\n", "[cluster]\ndelegation = true\n"))
+        settings.write_text(settings.read_text().replace("[cluster]\n", "[cluster]\ndelegation = false\n"))
         os.kill(cluster.pid(1), signal.SIGTERM)
         deadline = time.monotonic() + 30
-        while "cluster.delegation is on" not in (cluster.node_dir(1) / "log").read_text():
-            check(time.monotonic() < deadline, "node 1 does not restart with delegation")
+        while "cluster.delegation is off" not in (cluster.node_dir(1) / "log").read_text():
+            check(time.monotonic() < deadline, "node 1 does not restart without delegation")
             time.sleep(0.05)
         cluster.wait_all()
-        entries_of_short_opens(cluster, most_unless_persistent=0.5)
+        entries_of_short_opens(cluster, most_unless_persistent=2.4)
 
 
 def lease_and_durable(cluster):
@@ -272,7 +272,7 @@ def faults_beside_other_clients(cluster):
 
 TESTS = [
     entries_of_short_opens,
-    entries_with_delegation,
+    entries_without_delegation,
     breaks_across_nodes,
     breaks_on_one_node,
     lease_and_durable,

@@ -43,9 +43,9 @@ const EXAMPLE: &str = r#"A configuration file:
   certificates = "/etc/holdfast/certificates"
                                    # needed unless all nodes use loopback; see
                                    # `holdfast cluster certificates --help`
-  delegation = false               # default. true: the node decides without the
-                                   # others in directories that only its clients
-                                   # use. Faster; see docs/guarantees.md
+  delegation = true                # default: the node decides without the others
+                                   # in directories that only its clients use;
+                                   # see docs/guarantees.md
 
   [[cluster.peer]]                 # one entry for each node with which the
   id = 1                           # cluster begins, including this one

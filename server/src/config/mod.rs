@@ -142,8 +142,8 @@ impl NodeConfig {
         if let Some(folder) = &self.certificates {
             text += &format!("certificates = {}\n", quoted(&folder.to_string_lossy()));
         }
-        if self.delegation {
-            text += "delegation = true\n";
+        if !self.delegation {
+            text += "delegation = false\n";
         }
         for (id, address) in &self.peers {
             text += &format!("\n[[cluster.peer]]\nid = {}\naddress = \"{address}\"\n", id.0);
@@ -192,7 +192,7 @@ fn read(root: &Section<'_>, base: &Path) -> Option<NodeConfig> {
     let peer_listen = cluster.required("listen", |v| v.node_address());
     let plain = cluster.absent("certificates");
     let certificates = cluster.optional("certificates", |v| v.path(base));
-    let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(false);
+    let delegation = cluster.optional("delegation", |v| v.flag()).unwrap_or(true);
     let (peers, arbiters) = read_peers(&cluster, plain);
     cluster.finish();
     let arbiter = id.is_some_and(|id| arbiters.contains(&id));

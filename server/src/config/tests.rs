@@ -55,12 +55,12 @@ fn a_good_file_is_read_and_written_back() {
 }
 
 #[test]
-fn delegation_is_off_unless_it_is_switched_on() {
+fn delegation_is_on_unless_it_is_switched_off() {
     let path = Path::new("/etc/holdfast/node.toml");
-    assert!(!NodeConfig::parse(path, GOOD).unwrap().delegation);
-    let text = GOOD.replace("[cluster]", "[cluster]\ndelegation = true");
+    assert!(NodeConfig::parse(path, GOOD).unwrap().delegation);
+    let text = GOOD.replace("[cluster]", "[cluster]\ndelegation = false");
     let config = NodeConfig::parse(path, &text).unwrap();
-    assert!(config.delegation);
+    assert!(!config.delegation);
     assert_eq!(NodeConfig::parse(path, &config.to_toml()).unwrap(), config);
 }
 

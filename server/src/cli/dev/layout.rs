@@ -221,7 +221,7 @@ impl Layout {
             peers: self.nodes().map(|node| (node, (ip(node), peer_port).into())).collect(),
             arbiters: BTreeSet::new(),
             certificates: tls.then(|| self.certificates(node)),
-            delegation: false,
+            delegation: true,
             volumes: [(VOLUME, self.volume())].into(),
             snapshots: BTreeMap::new(),
             timers: Timers::default(),

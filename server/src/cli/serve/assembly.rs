@@ -165,10 +165,8 @@ fn cluster_config(
     security: PeerSecurity,
     snapshots: raft::Snapshots,
 ) -> raft::NodeConfig {
-    if config.delegation {
-        tracing::info!(
-            "cluster.delegation is on: this node decides alone where no other one works"
-        );
+    if !config.delegation {
+        tracing::info!("cluster.delegation is off: every open of this node takes a log entry");
     }
     raft::NodeConfig {
         node: config.id,
