@@ -28,7 +28,7 @@ use super::security;
 use super::sparse;
 use super::sync_group::{Lost, SyncGroup, sync_failed};
 use super::target::Target;
-use super::volume::{Volume, kind_of};
+use super::volume::{StatFields, Volume, kind_of};
 use super::walk;
 use crate::vfs::unix_rights::UnixRights;
 use crate::vfs::{
@@ -49,7 +49,7 @@ pub(super) fn open(
     place: &FileRef,
     access: OpenAccess,
 ) -> VfsResult<LocalFile> {
-    let (handle, statx) = volume.open_handle_for_kind(place)?;
+    let (handle, statx) = volume.open_handle_with(place, StatFields::Identity)?;
     let kind = match kind_of(&statx) {
         Some(FileKind::Directory) if access.write => return Err(VfsError::IsADirectory),
         Some(kind) => kind,
@@ -78,7 +78,7 @@ impl LocalFile {
         kind: FileKind,
         writable: bool,
     ) -> VfsResult<LocalFile> {
-        let statx = Target::Open(fd.as_fd()).statx().map_err(on("statx"))?;
+        let statx = volume.statx_after_lookup(&Target::Open(fd.as_fd()), StatFields::Identity)?;
         Ok(LocalFile::new(volume, fd, &statx, key, kind, writable))
     }
 

@@ -75,7 +75,7 @@ use snapshots::Snapshots;
 use sync_group::{SyncGroup, sync_failed};
 use target::Target;
 pub use thread_role::mark_connection_thread;
-use volume::{View, Volume};
+use volume::{StatFields, View, Volume};
 pub use volume_mark::VolumeMark;
 use walk::Purpose;
 
@@ -440,7 +440,7 @@ impl Vfs for LocalVolume {
         let place = dir.place();
         // The directory is opened by the job, so that callers who share another's sync make no call at all.
         let sync = move || {
-            let (handle, statx) = volume.open_handle_for_kind(&place)?;
+            let (handle, statx) = volume.open_handle_with(&place, StatFields::Identity)?;
             // A file can have names, too: those of its streams.
             let kind = volume::kind_of(&statx).ok_or(VfsError::NotADirectory)?;
             let fd = open_fd::reopen(handle.as_fd(), kind, false).map_err(on("open"))?;

@@ -72,6 +72,16 @@ pub(super) enum View {
     Past,
 }
 
+/// The part of an object's stat data that has to be current. Asking a cluster file system for more costs a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum StatFields {
+    /// Device, inode and kind, which never change.
+    Identity,
+    /// Owner and mode as well.
+    Permissions,
+    All,
+}
+
 /// State that all operations on one volume share.
 #[derive(Debug)]
 pub(super) struct Volume {
@@ -403,21 +413,17 @@ impl Volume {
 
     /// Opens the object at `place` as a handle, if it still has the key of `place`. Also returns its stat data.
     pub(super) fn open_handle(&self, place: &FileRef) -> VfsResult<(OwnedFd, Statx)> {
-        self.open_checked(place, AtFlags::STATX_SYNC_AS_STAT)
+        self.open_handle_with(place, StatFields::All)
     }
 
-    /// Like [`Volume::open_handle`], but of the stat data only device, inode and kind are certain. Those never change,
-    /// so CephFS need not be asked for them.
-    pub(super) fn open_handle_for_kind(&self, place: &FileRef) -> VfsResult<(OwnedFd, Statx)> {
-        match self.identity.on(self.profile) {
-            Identity::Inode => self.open_checked(place, AtFlags::STATX_DONT_SYNC),
-            Identity::BirthTime | Identity::Kept => self.open_handle(place),
-        }
-    }
-
-    fn open_checked(&self, place: &FileRef, sync: AtFlags) -> VfsResult<(OwnedFd, Statx)> {
+    /// Like [`Volume::open_handle`], for a caller that needs only some of the stat data.
+    pub(super) fn open_handle_with(
+        &self,
+        place: &FileRef,
+        fields: StatFields,
+    ) -> VfsResult<(OwnedFd, Statx)> {
         let other = |found| VfsError::Replaced { expected: place.key, found };
-        let opened = retry_gone(|| self.try_handle_at(&place.path, sync))?;
+        let opened = retry_gone(|| self.try_handle_at(&place.path, fields))?;
         let (handle, statx, found) = opened.ok_or(other(None))?;
         if found != place.key {
             return Err(other(Some(found)));
@@ -430,13 +436,13 @@ impl Volume {
         &self,
         path: &VolumePath,
     ) -> VfsResult<Option<(OwnedFd, Statx, FileKey)>> {
-        retry_gone(|| self.try_handle_at(path, AtFlags::STATX_SYNC_AS_STAT))
+        retry_gone(|| self.try_handle_at(path, StatFields::All))
     }
 
     fn try_handle_at(
         &self,
         path: &VolumePath,
-        sync: AtFlags,
+        fields: StatFields,
     ) -> VfsResult<Option<(OwnedFd, Statx, FileKey)>> {
         let handle = match self.open_path(path, OFlags::PATH | OFlags::NOFOLLOW) {
             Ok(handle) => handle,
@@ -444,19 +450,44 @@ impl Volume {
             Err(errno) => return Err(on("open")(errno)),
         };
         let target = Target::Handle(handle.as_fd());
-        let statx = target.statx_with(sync).map_err(on("statx"))?;
+        // Opening the root takes no lookup.
+        let fields = if path.as_str().is_empty() { StatFields::All } else { fields };
+        let statx = self.statx_after_lookup(&target, fields)?;
         let key = self.key_of(&target, &statx)?;
         Ok(Some((handle, statx, key)))
     }
 
-    /// Opens a directory as a handle, if it still has the key of `dir`.
-    pub(super) fn open_dir(&self, dir: &DirRef) -> VfsResult<OwnedFd> {
-        must_be_directory(self.open_handle_for_kind(&dir.place())?).map(|(handle, _)| handle)
+    /// The stat data of an object that was just opened by its name. ceph-fuse lets the kernel cache no name, and returns
+    /// owner and mode with each lookup. Size and times cannot be taken from there: the kernel drops them if another
+    /// request overlaps.
+    pub(super) fn statx_after_lookup(
+        &self,
+        target: &Target<'_>,
+        fields: StatFields,
+    ) -> VfsResult<Statx> {
+        let is_cached = match fields {
+            StatFields::Identity => self.identity.on(self.profile) == Identity::Inode,
+            StatFields::Permissions => self.profile == Profile::CephFuse,
+            StatFields::All => false,
+        };
+        if is_cached {
+            let statx = target.statx_with(AtFlags::STATX_DONT_SYNC).map_err(on("statx"))?;
+            if self.subvolume.has(&statx) {
+                return Ok(statx);
+            }
+        }
+        target.statx().map_err(on("statx"))
     }
 
-    /// Opens a directory like [`Volume::open_dir`], and returns its stat data, too.
+    /// Opens a directory as a handle, if it still has the key of `dir`.
+    pub(super) fn open_dir(&self, dir: &DirRef) -> VfsResult<OwnedFd> {
+        let opened = self.open_handle_with(&dir.place(), StatFields::Identity)?;
+        must_be_directory(opened).map(|(handle, _)| handle)
+    }
+
+    /// Opens a directory like [`Volume::open_dir`], and returns its [`StatFields::Permissions`], too.
     pub(super) fn open_dir_with_stat(&self, dir: &DirRef) -> VfsResult<(OwnedFd, Statx)> {
-        must_be_directory(self.open_handle(&dir.place())?)
+        must_be_directory(self.open_handle_with(&dir.place(), StatFields::Permissions)?)
     }
 }
 

@@ -14,7 +14,7 @@ use super::in_memory;
 use super::name_cache::Missing;
 use super::reparse::{self, reparse_point};
 use super::target::Target;
-use super::volume::{Volume, beneath, kind_of, retry_gone};
+use super::volume::{StatFields, Volume, beneath, kind_of, retry_gone};
 use crate::vfs::byte_names::text_of;
 use crate::vfs::unix_rights::{security_above, security_of_share};
 use crate::vfs::{
@@ -86,7 +86,7 @@ impl Volume {
             }
             let (next, real) = step?;
             let target = Target::Handle(next.as_fd());
-            statx = target.statx().map_err(on("statx"))?;
+            statx = self.statx_after_lookup(&target, StatFields::Permissions)?;
             dir = dir.child_dir(&real, self.key_of(&target, &statx)?);
             fd = next;
         }
