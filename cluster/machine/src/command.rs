@@ -470,6 +470,8 @@ pub enum Command {
     /// Drops an intent whose storage step did not happen, and frees its name.
     FailCreate {
         intent: IntentId,
+        /// The step has certainly changed nothing, so that watching clients need not list the directory.
+        untouched: bool,
     },
     /// Ends an intent whose storage step is done, without granting an open.
     EndCreate {

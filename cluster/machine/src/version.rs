@@ -25,7 +25,7 @@ pub const FIRST: u32 = 1;
 /// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
-/// - 10: the health of each node's storage.
+/// - 10: the health of each node's storage. Creates that fail without a notification of watching clients.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -53,6 +53,8 @@ pub const FENCE_DETAILS: u32 = 10;
 pub const COHERENCE: u32 = 10;
 /// The version since which nodes report the volumes that they cannot serve.
 pub const VOLUME_HEALTH: u32 = 10;
+/// The version since which the log records that a failed create has changed nothing.
+pub const UNTOUCHED_CREATES: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 
@@ -70,6 +72,7 @@ impl Command {
             {
                 DELEGATION
             }
+            Command::FailCreate { untouched: true, .. } => UNTOUCHED_CREATES,
             Command::LogOn { domain_sid: Some(_), .. } => DOMAIN,
             Command::BeginRename { moves_own_opens: true, .. } => RENAME_MOVES_OWN_OPENS,
             Command::BeginRename { aside: Some(_), .. }

@@ -278,7 +278,7 @@ fn the_memory_for_long_paths_is_limited() {
     let create = Command::BeginCreate { terms: terms(), place, target: None, directory: false };
     let Outcome::Intent { intent, .. } = world.apply(create) else { panic!("no intent") };
     assert!(!has_room(&world));
-    assert_eq!(world.apply(Command::FailCreate { intent }), Outcome::Done);
+    assert_eq!(world.apply(Command::FailCreate { intent, untouched: false }), Outcome::Done);
     assert!(has_room(&world));
     // A file that is renamed. Its former path counts, too, because its client may still use it.
     let access = AccessMask::DELETE;

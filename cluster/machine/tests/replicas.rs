@@ -327,7 +327,7 @@ impl World {
                     let file = found.target.unwrap_or_else(|| self.file_at(&place, true));
                     let action = CreateAction::Created;
                     let command = match self.dice.roll(10) {
-                        0 => Command::FailCreate { intent },
+                        0 => Command::FailCreate { intent, untouched: false },
                         1 => Command::EndCreate { intent, file },
                         _ => Command::GrantCreate { intent, file, action, place },
                     };

@@ -406,7 +406,7 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
     let Some(record) = state.intent(intent) else { return Ok(None) };
     if record.target.is_some() {
         // An overwrite that was not granted was not answered either: it counts as never requested.
-        return Ok(Some(Command::FailCreate { intent }));
+        return Ok(Some(Command::FailCreate { intent, untouched: false }));
     }
     let vfs = node.volume(record.place.parent.volume).ok_or(VfsError::NotSupported)?;
     let dir = places::parent_dir(&record.place)?;
@@ -436,7 +436,7 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
             // A CREATE that cannot be sent again leaves no mark. Its file may exist, and the next
             // client that opens it relies on its name.
             sync_unless_gone(node, &**vfs, &dir).await?;
-            Ok(Some(Command::FailCreate { intent }))
+            Ok(Some(Command::FailCreate { intent, untouched: false }))
         }
     }
 }
@@ -527,7 +527,10 @@ mod tests {
         let begun =
             cluster.apply(Command::BeginCreate { terms, place, target: None, directory: false });
         let Outcome::Intent { intent, .. } = begun else { panic!("{begun:?}") };
-        assert_eq!(decide_intent(&node, intent).await, Ok(Some(Command::FailCreate { intent })));
+        assert_eq!(
+            decide_intent(&node, intent).await,
+            Ok(Some(Command::FailCreate { intent, untouched: false }))
+        );
     }
 
     #[tokio::test]

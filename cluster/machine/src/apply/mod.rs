@@ -205,7 +205,7 @@ impl<'a> Transition<'a> {
             Command::GrantCreate { intent, file, action, place } => {
                 self.grant_create(*intent, *file, *action, place)
             }
-            Command::FailCreate { intent } => self.fail_create(*intent),
+            Command::FailCreate { intent, untouched } => self.fail_create(*intent, *untouched),
             Command::EndCreate { intent, file } => self.end_create(*intent, *file),
             Command::ReleaseOpen { open } => self.release_open(*open),
             Command::CloseOpen { open, abandoned, unchanged, changed } => {

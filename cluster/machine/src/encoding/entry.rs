@@ -60,7 +60,7 @@ choice!(Command => pb::Command, pb::command::Kind {
     OpenFile(pb::OpenFile) { terms: msg, file: msg, place: msg, directory: bare },
     BeginCreate(pb::BeginCreate) { terms: msg, place: msg, target: opt, directory: bare },
     GrantCreate(pb::GrantCreate) { intent: bare, file: msg, action: bare, place: msg },
-    FailCreate(pb::FailCreate) { intent: bare },
+    FailCreate(pb::FailCreate) { intent: bare, untouched: bare },
     EndCreate(pb::EndCreate) { intent: bare, file: msg },
     ReconnectOpen(pb::ReconnectOpen) {
         open: bare, session: bare, client_guid: bare, owner: msg, share: bare, create_guid: opt,

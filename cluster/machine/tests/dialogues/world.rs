@@ -367,7 +367,10 @@ impl World {
                 place: words::place(words.text("path").unwrap_or("x")),
             },
             "host-change" => Command::BreakDirectoryLeases { dir: Self::file_word(words) },
-            "fail" => Command::FailCreate { intent: IntentId(words.numbered('i')) },
+            "fail" => Command::FailCreate {
+                intent: IntentId(words.numbered('i')),
+                untouched: words.has("untouched"),
+            },
             "made" => Command::EndCreate {
                 intent: IntentId(words.numbered('i')),
                 file: Self::file_word(words),

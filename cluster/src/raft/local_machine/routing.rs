@@ -92,7 +92,7 @@ impl LocalMachine {
     fn ends_own_storage_step(&self, command: &Command) -> bool {
         match command {
             Command::GrantCreate { intent, .. }
-            | Command::FailCreate { intent }
+            | Command::FailCreate { intent, .. }
             | Command::EndCreate { intent, .. } => self.state.intent(*intent).is_some(),
             Command::EndDuty { duty, .. } => self.state.duty(*duty).is_some(),
             _ => false,

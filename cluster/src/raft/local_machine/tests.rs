@@ -347,7 +347,7 @@ fn a_create_that_spares_its_own_directory_lease_has_it_broken_if_it_fails() {
     let Outcome::Intent { intent, .. } = here(&mut machine, create(terms)) else {
         panic!("no intent")
     };
-    let failed = machine.decide(Command::FailCreate { intent }, millis(1000)).0;
+    let failed = machine.decide(Command::FailCreate { intent, untouched: false }, millis(1000)).0;
     assert!(
         matches!(failed, Decision::Here { stale_listings, .. } if stale_listings.contains(&DIR))
     );
@@ -495,7 +495,7 @@ fn a_directory_is_opened_only_between_the_storage_steps_that_are_decided_alone()
         panic!("not decided in the log")
     };
     assert!(machine.holds_back(&footprint) && machine.to_return(DIR).is_none());
-    here(&mut machine, Command::FailCreate { intent });
+    here(&mut machine, Command::FailCreate { intent, untouched: false });
     assert!(!machine.holds_back(&footprint));
     assert!(is_for_log(&mut machine, create(terms)));
 }

@@ -49,6 +49,7 @@ pub mod link;
 pub mod listing;
 #[cfg(test)]
 pub mod log;
+mod lookup;
 #[cfg(test)]
 pub mod many_names;
 #[cfg(test)]
@@ -87,7 +88,6 @@ pub mod storage_outage;
 pub mod stream;
 #[cfg(test)]
 pub mod time;
-mod transient_open;
 #[cfg(test)]
 pub mod unanswered;
 

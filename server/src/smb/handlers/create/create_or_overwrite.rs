@@ -6,6 +6,7 @@ use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::outcome::{OpenGrant, Outcome, Refusal};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
+use holdfast_cluster::version::UNTOUCHED_CREATES;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{
@@ -134,7 +135,7 @@ pub(super) async fn make_unopened(
     }
     let made = match at_storage(ctx, plan, resolved, step, intent).await {
         Ok(Ok(Made::File { file, .. })) => end(ctx, intent, file.key).await,
-        Ok(Ok(Made::NameChanged)) => fail(ctx, intent).await,
+        Ok(Ok(Made::NameChanged)) => withdraw(ctx, intent).await,
         Ok(Err(error)) => fail(ctx, intent).await.and(Err(error.into())),
         Err(failure) => Err(failure),
     };
@@ -167,7 +168,7 @@ async fn carry_out(
         }
         Ok(Made::NameChanged) => {
             sometimes!("name_is_taken_by_the_time_of_the_create");
-            fail(ctx, intent).await?;
+            withdraw(ctx, intent).await?;
             Ok(Attempt::LookAgain)
         }
         Err(error) => {
@@ -249,8 +250,16 @@ async fn grant(
     }
 }
 
+/// Ends an intent whose storage step may have been carried out in part.
 async fn fail(ctx: &RequestContext, intent: IntentId) -> Result<(), Failure> {
-    ctx.node.cluster.submit(Command::FailCreate { intent }).await?;
+    ctx.node.cluster.submit(Command::FailCreate { intent, untouched: false }).await?;
+    Ok(())
+}
+
+/// Ends an intent whose storage step has changed nothing.
+async fn withdraw(ctx: &RequestContext, intent: IntentId) -> Result<(), Failure> {
+    let untouched = ctx.node.cluster.state().version() >= UNTOUCHED_CREATES;
+    ctx.node.cluster.submit(Command::FailCreate { intent, untouched }).await?;
     Ok(())
 }
 
@@ -349,8 +358,10 @@ async fn make(
     // The name is reserved: no other request of the cluster can take it now, in upper or lower
     // case.
     let file = if let Some(intent) = staged {
-        if vfs.lookup(by, &resolved.parent, &resolved.name).await?.is_some() {
-            return Ok(Made::NameChanged);
+        match vfs.lookup(by, &resolved.parent, &resolved.name).await {
+            Ok(None) => {}
+            Ok(Some(_)) => return Ok(Made::NameChanged),
+            Err(error) => return name_taken(error),
         }
         let staged = vfs.stage(by, mark(intent), new).await?;
         match vfs.put_in_place(by, &staged, &resolved.parent, &resolved.name).await {
@@ -402,15 +413,14 @@ async fn make_stream(
             let (file, place) = (NewFile::closed(key), places::child(file, name));
             Ok(Made::File { file, action: CreateAction::Created, place })
         }
-        // The file that was to get the stream was replaced.
-        Err(VfsError::Replaced { .. }) => Ok(Made::NameChanged),
         Err(error) => name_taken(error),
     }
 }
 
 fn name_taken(error: VfsError) -> Result<Made, VfsError> {
     match error {
-        VfsError::AlreadyExists => Ok(Made::NameChanged),
+        // The directory, or the file that was to get a stream, may have been moved since the lookup.
+        VfsError::AlreadyExists | VfsError::Replaced { .. } => Ok(Made::NameChanged),
         error => Err(error),
     }
 }

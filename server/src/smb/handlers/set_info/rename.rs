@@ -282,7 +282,7 @@ fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
         && ctx.node.cluster.state().version() >= RENAME_MOVES_OWN_OPENS
 }
 
-/// Makes one attempt. False if another file has got the name meanwhile.
+/// Makes one attempt. False if the name has to be looked up again.
 async fn attempt(
     ctx: &RequestContext,
     open: &LocalOpen,
@@ -328,6 +328,12 @@ async fn attempt(
                 }
             }
             Err(VfsError::AlreadyExists) => return Ok(false),
+            // The directory of the new name, or the file that had that name, was moved since the lookup.
+            Err(VfsError::Replaced { expected, .. })
+                if expected == look.to.parent || Some(expected) == look.replace =>
+            {
+                return Ok(false);
+            }
             // Clients then copy the file.
             Err(VfsError::LeavesVolume) => return Err(NtStatus::NOT_SAME_DEVICE.into()),
             Err(VfsError::AccessDenied) if look.replace.is_some() => {

@@ -1,4 +1,4 @@
-//! Compounds that open a file only to read its attributes.
+//! What a request may take from the lookup of its path, while other clients change the tree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,12 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::future::BoxFuture;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
-use holdfast_proto::msg::Request;
-use holdfast_proto::types::{AccessMask, FileTime, VolumeId};
+use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, FileTime, ShareAccess, VolumeId,
+};
 use parking_lot::Mutex;
 
 use super::compound::{chain, read_attributes};
-use super::open_file;
+use super::info::rename;
+use super::{open, open_file};
 use crate::smb::testing::{self, WireClient};
 use crate::vfs::Vfs;
 use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
@@ -81,4 +84,40 @@ async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
     let requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
     assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
     assert!(storage.operations.load(Ordering::Relaxed) > 0, "the file was not looked at again");
+}
+
+/// Creates the directory "d", which `mover` renames after the storage has carried out its next operation.
+async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireClient) {
+    let request = CreateRequest {
+        desired_access: AccessMask::DELETE,
+        share_access: ShareAccess(7),
+        create_disposition: CreateDisposition::CREATE,
+        create_options: CreateOptions::DIRECTORY_FILE,
+        ..open("d")
+    };
+    let (header, response) = mover.call(request).await;
+    let Response::Create(directory) = response else { panic!("{:?}", header.status) };
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename(directory.file_id, "moved", false)).await;
+        assert_eq!(header.status, NtStatus::SUCCESS);
+        let close = CloseRequest { file_id: directory.file_id, ..Default::default() };
+        assert_eq!(mover.call(close).await.0.status, NtStatus::SUCCESS);
+    }));
+}
+
+#[tokio::test]
+async fn a_create_finds_no_path_if_its_directory_moves_after_the_lookup() {
+    let (storage, mut client, mover) = set_up().await;
+    move_directory_after_lookup(&storage, mover).await;
+    let request = CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open("d\\g") };
+    assert_eq!(client.call(request).await.0.status, NtStatus::OBJECT_PATH_NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_rename_finds_no_path_if_its_destination_moves_after_the_lookup() {
+    let (storage, mut client, mover) = set_up().await;
+    let file_id = open_file(&mut client, "g").await;
+    move_directory_after_lookup(&storage, mover).await;
+    let (header, _) = client.call(rename(file_id, "d\\g", false)).await;
+    assert_eq!(header.status, NtStatus::OBJECT_PATH_NOT_FOUND);
 }
