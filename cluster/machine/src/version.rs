@@ -25,7 +25,8 @@ pub const FIRST: u32 = 1;
 /// - 9: a replay cache for Kerberos. Shares with modes for new files and a rule for directory leases. Directory leases
 ///   that changes on the host break. Renames of directories that move their client's own opens. Delegations of single
 ///   directories.
-/// - 10: the health of each node's storage. Creates that fail without a notification of watching clients.
+/// - 10: the health of each node's storage. Creates that fail without a notification of watching clients. Opens with DELETE
+///   access that wait for the create of a stream.
 pub const NEWEST: u32 = 10;
 
 /// The version since which a deletion or rename concerns one name of a file instead of the file.
@@ -55,6 +56,8 @@ pub const COHERENCE: u32 = 10;
 pub const VOLUME_HEALTH: u32 = 10;
 /// The version since which the log records that a failed create has changed nothing.
 pub const UNTOUCHED_CREATES: u32 = 10;
+/// The version since which an open with DELETE access waits for a stream that is being created and does not share it.
+pub(crate) const DELETION_AWAITS_STREAM_INTENTS: u32 = 10;
 /// The version since which Kerberos keys of users are kept.
 pub(crate) const KERBEROS_KEYS: u32 = 6;
 

@@ -5,7 +5,8 @@ use holdfast_proto::types::{AccessMask, ShareAccess};
 
 use crate::apply::*;
 use crate::command::{OpenTerms, Place};
-use crate::state::{Contender, ShareMode, is_stat_only};
+use crate::state::{Beneath, Contender, NameKey, ShareMode, is_stat_only};
+use crate::version::DELETION_AWAITS_STREAM_INTENTS;
 
 impl Transition<'_> {
     /// Checks a requested open against the other streams of its file. `None`: nothing prevents it.
@@ -21,8 +22,25 @@ impl Transition<'_> {
         if !terms.access.contains(AccessMask::DELETE) {
             return None;
         }
-        let streams = file.map(|file| self.state.open_streams(file)).unwrap_or_default();
+        let file = file?;
+        if let Some(name) = self.stream_intent_denying_deletion(file) {
+            return Some(Decided::Wait(WaitOn::Name(name)));
+        }
+        let streams = self.state.open_streams(file);
         streams.into_iter().find_map(|stream| self.contend_to_delete(stream))
+    }
+
+    /// The name of a stream that is being created or overwritten for an open that does not share DELETE. The grant of that
+    /// open checks no share modes any more.
+    fn stream_intent_denying_deletion(&self, file: FileKey) -> Option<NameKey> {
+        if self.state.version() < DELETION_AWAITS_STREAM_INTENTS {
+            return None;
+        }
+        let mut intents = self.state.streams_in_use(file).filter_map(|what| match what {
+            Beneath::Intent(id) => self.state.intent(id),
+            Beneath::Open(_) | Beneath::Duty(_) => None,
+        });
+        intents.find(|intent| !lets_delete(&intent.terms)).map(|intent| NameKey::of(&intent.place))
     }
 
     /// The refusal of a stream because of its file. The file is to be deleted, or an open has DELETE access to it and
@@ -32,10 +50,8 @@ impl Transition<'_> {
         if file.is_deleted_at(&place.of_parent()) {
             return Some(Refusal::DeletePending);
         }
-        let lets_delete =
-            terms.share_access.contains(ShareAccess::DELETE) || is_stat_only(terms.access);
         let is_deleting = file.opens().any(|open| open.access.contains(AccessMask::DELETE));
-        (is_deleting && !lets_delete).then_some(Refusal::SharingViolation)
+        (is_deleting && !lets_delete(terms)).then_some(Refusal::SharingViolation)
     }
 
     /// Checks that the opens of a stream share DELETE with an open that may delete its file. `None`: nothing prevents
@@ -59,4 +75,9 @@ impl Transition<'_> {
         }
         self.meet(stream, met).waits.then_some(Decided::Wait(WaitOn::File(stream)))
     }
+}
+
+/// True if an open of a stream lets others open its file with DELETE access.
+fn lets_delete(terms: &OpenTerms) -> bool {
+    terms.share_access.contains(ShareAccess::DELETE) || is_stat_only(terms.access)
 }
