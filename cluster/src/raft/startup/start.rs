@@ -238,8 +238,8 @@ impl Starting {
         let served = self.serve(listener, &speaker, &raft, &known, &parts);
         self.initialize(&raft, &log, &speaker, (&links, &known)).await?;
         if let Some(term) = led_term {
-            let (own, members) = (self.config.node.0, roster.members());
-            self.closing.spawn(resign_for_predecessor(own, term, members, links.clone()));
+            let own = self.config.node.0;
+            self.closing.spawn(resign_for_predecessor(own, term, roster.members(), links.clone()));
         }
         self.closing.spawn(doubt_the_lost(parts.grants.clone(), parts.submitter.clone(), events));
         let joined = async {

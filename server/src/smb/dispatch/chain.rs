@@ -77,7 +77,8 @@ pub(crate) async fn run_chain(
     let _guard = CloseOnPanic(connection.clone());
     let (handed, undelivered) = (Handed::begin(), UndeliveredOpens::default());
     let ready = Vec::with_capacity(requests.len());
-    let (apart, open_use) = (false, OpenUse::Other);
+    let apart = false;
+    let open_use = OpenUse::Other;
     let mut chain = Chain { node, connection, handed, ready, apart, open_use, undelivered };
     let mut requests = requests.into_iter();
     while let Some((request, pending)) = requests.next() {

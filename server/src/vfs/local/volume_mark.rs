@@ -196,7 +196,8 @@ impl Identity {
     /// the volume made a choice, which stays, whatever the storage reports by now. The staging folder
     /// shows that one has, and must therefore be created after this call.
     pub(super) fn first_choice(root: BorrowedFd<'_>, profile: Profile) -> Result<Identity, Errno> {
-        let (staging, root) = (Target::Child(root, STAGING_FOLDER), &Target::Open(root));
+        let staging = Target::Child(root, STAGING_FOLDER);
+        let root = &Target::Open(root);
         let statx = root.statx()?;
         if profile.is_cephfs() {
             if matches!(staging.statx(), Err(Errno::NOENT)) && !has_kept_id(root, statx.stx_ino)? {
@@ -297,8 +298,8 @@ mod tests {
 
     #[test]
     fn only_new_volumes_on_cephfs_are_identified_by_inode() {
-        let (new, served) = (Scratch::new(), Scratch::new());
-        let [new, served] = [&new, &served].map(|scratch| open_root(scratch.path()).unwrap());
+        let scratches = [Scratch::new(), Scratch::new()];
+        let [new, served] = scratches.each_ref().map(|scratch| open_root(scratch.path()).unwrap());
         let choice =
             |root: &OwnedFd| Identity::first_choice(root.as_fd(), Profile::CephKernel).unwrap();
         open_staging(served.as_fd()).unwrap();
