@@ -5,8 +5,8 @@
 //! inode, so that a copy of the file gets an id of its own.
 //!
 //! CephFS never uses an inode number again, which its own NFS file handles rely on, too. The number alone is the id there.
-//! That saves a request for each id, and the birth time would not do: ceph-fuse does not report it, and the kernel's client
-//! reports another one than the metadata server for a file that it has created asynchronously.
+//! An id without a stored part takes no request. Birth times do not identify files on CephFS: ceph-fuse reports none, and
+//! with the kernel's client the id of a new file was not stable, probably because it is created asynchronously.
 //!
 //! The choice is made once for a volume and recorded in its mark
 //! ([`VolumeMark`](super::VolumeMark)). Updates of kernels and file systems change what is
