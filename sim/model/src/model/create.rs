@@ -106,6 +106,21 @@ impl Step<'_> {
         self.create(id, client, handle, &OpenRequest::plain(path.clone(), kind, AccessMask::NONE))
     }
 
+    /// The QUERY_INFO and the CLOSE of a compound, which [MS-SMB2] 3.3.5.2.7.2 processes one after the other.
+    pub fn complete_stat(&mut self, id: RequestId, handle: HandleId) -> Attempt<Reply> {
+        let queried = self.requests[&id].queried.clone();
+        if !self.opens.contains_key(&handle) {
+            return refuse(NtStatus::FILE_CLOSED);
+        }
+        let info = queried.clone().unwrap_or_else(|| self.query(handle));
+        if queried.is_none() && self.requests.len() > 1 && self.may() {
+            self.request_mut(id).queried = Some(info);
+            return Err(Interruption::Waits);
+        }
+        self.close(handle);
+        Ok(info)
+    }
+
     /// The response to a CREATE that has made or reconnected an open. Other requests may have come in between.
     pub fn complete_create(&mut self, handle: HandleId, operation: &Operation) -> Attempt<Reply> {
         let Some(open) = self.opens.get(&handle).cloned() else {
@@ -120,11 +135,6 @@ impl Step<'_> {
                 self.grant_durability(handle, request);
             }
             return Err(Interruption::Waits);
-        }
-        if matches!(operation, Operation::Stat(..)) {
-            let info = self.query(handle);
-            self.close(handle);
-            return Ok(info);
         }
         let is_reconnect = matches!(operation, Operation::Reconnect(..));
         Ok(Reply::Opened(Grant {

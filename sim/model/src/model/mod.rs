@@ -25,7 +25,7 @@ use std::sync::Arc;
 use holdfast_proto::types::{AccessMask, CreateAction, LeaseState, ShareAccess};
 
 use crate::deviation::Tolerances;
-use crate::event::{Message, RequestId};
+use crate::event::{Message, Reply, RequestId};
 use crate::operation::{ClientId, Durability, HandleId, LeaseId, Operation};
 use leases::Lease;
 use sessions::Session;
@@ -52,6 +52,8 @@ struct Request {
     status: RequestStatus,
     /// The open that the request has made, reconnected or closed. The response follows in a further step.
     performed: Option<HandleId>,
+    /// What the QUERY_INFO of a compound has returned. Its CLOSE follows in a further step.
+    queried: Option<Reply>,
     has_awaited_acknowledgement: bool,
     /// The directory that the request deletes was empty at some time since it was sent.
     has_seen_empty_directory: bool,
@@ -126,6 +128,7 @@ impl Model {
                 operation: Arc::new(operation),
                 status,
                 performed: None,
+                queried: None,
                 has_awaited_acknowledgement: false,
                 has_seen_empty_directory: false,
             },
@@ -190,7 +193,8 @@ impl Model {
     pub fn has_only_observed(&self, next: &Model) -> bool {
         let is_harmless = |(id, request): (&RequestId, &Request)| match next.requests.get(id) {
             Some(later) => {
-                later.performed == request.performed && later.operation == request.operation
+                (later.performed, &later.queried, &later.operation)
+                    == (request.performed, &request.queried, &request.operation)
             }
             None => request.performed.is_some() || request.operation.is_query(),
         };

@@ -166,6 +166,9 @@ impl Step<'_> {
             Some(handle) if matches!(*request.operation, Operation::OnHandle(..)) => {
                 self.complete_close(handle)
             }
+            Some(handle) if matches!(*request.operation, Operation::Stat(..)) => {
+                self.complete_stat(id, handle)
+            }
             Some(handle) => self.complete_create(handle, &request.operation),
             None if is_given_up && self.may() => refuse(NtStatus::CANCELLED),
             // [MS-FSA] 2.1.4.12: a request is woken by the acknowledgement, not by whatever else changes meanwhile.
