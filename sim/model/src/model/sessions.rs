@@ -177,8 +177,11 @@ impl Step<'_> {
         let lease = self.opens[&handle].lease;
         match lease {
             Some(id) if self.is_breaking(lease) && self.may() => {
+                // [MS-SMB2] 3.3.1.12 counts every change of state. The break may have counted this one already.
+                let is_counted = matches!(id, LeaseId::Key(..)) && self.may();
                 let lease = self.lease_mut(id);
                 lease.state = LeaseState::NONE;
+                lease.epoch += u16::from(is_counted);
                 lease.breaking = None;
                 lease.notification = None;
             }
