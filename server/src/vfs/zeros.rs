@@ -14,14 +14,18 @@ pub(super) fn within(range: &Range<u64>, len: u64) -> Range<u64> {
     range.start.min(len)..range.end.min(len)
 }
 
-/// Writes zeros over `range`, up to the end of the file.
+/// The writes that fill `range` with zeros: their offsets and data.
+pub(super) fn pieces(range: Range<u64>) -> impl Iterator<Item = (u64, Bytes)> {
+    let end = range.end;
+    let length_at = move |offset: u64| PIECE.min(end - offset) as usize;
+    let zeros = Bytes::from(vec![0; length_at(range.start)]);
+    range.step_by(PIECE as usize).map(move |offset| (offset, zeros.slice(..length_at(offset))))
+}
+
+/// Writes zeros over `range`, up to the end of the file. A file that is truncated meanwhile grows again.
 pub(super) async fn write<F: VfsFile + ?Sized>(file: &F, range: Range<u64>) -> VfsResult<()> {
-    let mut left = within(&range, file.stat().await?.len);
-    let zeros = Bytes::from(vec![0; PIECE.min(left.end - left.start) as usize]);
-    while !left.is_empty() {
-        let piece = PIECE.min(left.end - left.start);
-        file.write_at(left.start, zeros.slice(..piece as usize), false).await?;
-        left.start += piece;
+    for (offset, zeros) in pieces(within(&range, file.stat().await?.len)) {
+        file.write_at(offset, zeros, false).await?;
     }
     Ok(())
 }

@@ -48,20 +48,33 @@ pub(super) fn resize(fd: BorrowedFd<'_>, owner: BorrowedFd<'_>, new_len: u64) ->
 }
 
 /// Fills a range within the file with zeros. A file that is not sparse keeps its space.
+///
+/// A hole is better than written zeros even then, because a write would extend a file that is truncated meanwhile.
 pub(super) fn zero(fd: BorrowedFd<'_>, range: Range<u64>) -> VfsResult<()> {
     let range = zeros::within(&range, len(fd)?);
     if range.is_empty() {
         return Ok(());
     }
-    let way = match is_marked(fd)? {
-        true => FallocateFlags::PUNCH_HOLE,
-        false if can_zero_range(fd)? => FallocateFlags::ZERO_RANGE,
-        false => return Err(VfsError::NotSupported),
+    let fallocate = |mode: FallocateFlags| {
+        let mode = mode | FallocateFlags::KEEP_SIZE;
+        match retry(|| rustix::fs::fallocate(fd, mode, range.start, range.end - range.start)) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(VfsError::NotSupported),
+            done => done.map_err(on("zero")),
+        }
     };
-    let (way, length) = (way | FallocateFlags::KEEP_SIZE, range.end - range.start);
-    match retry(|| rustix::fs::fallocate(fd, way, range.start, length)) {
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(VfsError::NotSupported),
-        done => done.map_err(on("zero")),
+    if is_marked(fd)? {
+        return fallocate(FallocateFlags::PUNCH_HOLE);
+    }
+    if can_zero_range(fd)? {
+        match fallocate(FallocateFlags::ZERO_RANGE) {
+            Err(VfsError::NotSupported) => {}
+            done => return done,
+        }
+    }
+    fallocate(FallocateFlags::PUNCH_HOLE)?;
+    match fallocate(FallocateFlags::empty()) {
+        Err(VfsError::NotSupported) => Ok(()),
+        reserved => reserved,
     }
 }
 

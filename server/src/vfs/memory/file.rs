@@ -1,5 +1,6 @@
 //! An open file or directory. It keeps its object alive, and becomes invalid by a power cut.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -15,7 +16,7 @@ use super::world::Operation;
 use crate::vfs::name_rules::check_attribute_name;
 use crate::vfs::{
     Entry, FileKind, FileRef, FileStat, Issuer, Listing, OpenAccess, Overwrite, SetTimes,
-    StreamInfo, VfsError, VfsFile, VfsResult, check_name,
+    StreamInfo, VfsError, VfsFile, VfsResult, check_name, zeros,
 };
 
 /// An open file or directory.
@@ -100,18 +101,27 @@ impl MemoryFile {
         if self.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
     }
 
-    /// Writes data. With `at_end`, fails unless the file ends at `offset`.
-    async fn write(&self, offset: u64, data: Bytes, stable: bool, at_end: bool) -> VfsResult<()> {
+    async fn write(
+        &self,
+        offset: u64,
+        data: Bytes,
+        stable: bool,
+        placement: Placement,
+    ) -> VfsResult<()> {
         self.must_be_writable()?;
         check_end(offset, data.len())?;
         let operation = Operation::Write { key: self.key, offset, data: data.clone(), stable };
         self.submit(operation, move |state, id, at| {
-            match &state.node(id)?.body {
-                Body::File(pages) if at_end && pages.len() != offset => {
-                    return Err(VfsError::EndMoved);
+            let Body::File(pages) = &state.node(id)?.body else {
+                return Err(VfsError::IsADirectory);
+            };
+            let data = match placement {
+                Placement::AtEnd if pages.len() != offset => return Err(VfsError::EndMoved),
+                Placement::Anywhere | Placement::AtEnd => data,
+                Placement::WithinFile => {
+                    data.slice(..data.len().min(pages.len().saturating_sub(offset) as usize))
                 }
-                Body::File(_) | Body::Directory(_) => {}
-            }
+            };
             let growth = |pages: &super::pages::Pages| pages.growth(offset, data.len());
             state.change_data(id, growth, |pages, metadata| {
                 pages.write(offset, &data);
@@ -150,6 +160,16 @@ impl MemoryFile {
         })
         .await
     }
+}
+
+/// How a write relates to the end of the file, at the moment when the storage carries it out.
+#[derive(Clone, Copy)]
+enum Placement {
+    Anywhere,
+    /// The write fails unless the file ends at its offset.
+    AtEnd,
+    /// What lies beyond the end is not written.
+    WithinFile,
 }
 
 impl Drop for MemoryFile {
@@ -197,11 +217,18 @@ impl VfsFile for MemoryFile {
     }
 
     async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
-        self.write(offset, data, stable, false).await
+        self.write(offset, data, stable, Placement::Anywhere).await
     }
 
     async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
-        self.write(offset, data, stable, true).await.map(|()| offset)
+        self.write(offset, data, stable, Placement::AtEnd).await.map(|()| offset)
+    }
+
+    async fn zero(&self, range: Range<u64>) -> VfsResult<()> {
+        for (offset, zeros) in zeros::pieces(zeros::within(&range, self.stat().await?.len)) {
+            self.write(offset, zeros, false, Placement::WithinFile).await?;
+        }
+        Ok(())
     }
 
     async fn sync(&self) -> VfsResult<()> {
