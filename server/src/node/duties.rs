@@ -413,7 +413,7 @@ async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>,
     let mark = IntentMark(u128::from(intent.0));
     let found = match vfs.find_mark(node.issuer(), &dir, record.place.name()).await {
         // An intent does not keep clients from deleting a directory that is still empty.
-        Err(error) if is_gone(&error) => None,
+        Err(error) if error.is_gone() => None,
         found => found?,
     };
     // Done while the log still records that this node uses the volume.

@@ -116,3 +116,10 @@ pub enum VfsError {
         reason: String,
     },
 }
+
+impl VfsError {
+    /// True if a path no longer leads to the file or directory that a call was meant for.
+    pub fn is_gone(&self) -> bool {
+        matches!(self, VfsError::NotFound | VfsError::PathNotFound | VfsError::Replaced { .. })
+    }
+}

@@ -44,7 +44,7 @@ fn shared(name: &str, requested_oplock_level: OplockLevel) -> CreateRequest {
     }
 }
 
-fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateRequest {
+pub(super) fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateRequest {
     let lease = LeaseContext {
         lease_key: Guid([7; 16]),
         lease_state,

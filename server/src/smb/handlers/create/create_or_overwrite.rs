@@ -15,7 +15,7 @@ use holdfast_proto::types::{
 use tracing::warn;
 
 use super::open_existing::{Found, terms_for};
-use super::open_path::Attempt;
+use super::open_path::{Attempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay, rights};
@@ -68,18 +68,20 @@ pub(super) async fn run(
         Some(found) => found.place.clone(),
         None => places::child(&resolved.parent, &resolved.name),
     };
+    let target = found.map(|found| found.stat.key);
     let command = Command::BeginCreate {
         terms: match found {
             Some(found) => found.terms(ctx, plan),
             None => terms_for(ctx, plan, wants_directory(plan)),
         },
         place: place.clone(),
-        target: found.map(|found| found.stat.key),
+        target,
         directory: found.map_or(wants_directory(plan), |f| f.stat.kind == FileKind::Directory),
     };
     match app_instance::decide(ctx, command, is_repeatable(plan)).await? {
-        Settled::Refused(Refusal::PlaceChanged) => Ok(Attempt::LookAgain),
-        Settled::Refused(refusal) => Err(refusal.into()),
+        Settled::Refused(refusal) => {
+            Box::pin(refuse_unless_stale(ctx, refusal, &place, target)).await
+        }
         Settled::Decided(Outcome::Intent { intent, index, broken }) => {
             let held = ctx.node.active_work.claim(WorkItem::Intent(intent)).await;
             if is_overtaken(ctx, intent) {
@@ -446,9 +448,7 @@ async fn overwrite(ctx: &RequestContext, plan: &OpenPlan, found: &Found) -> Resu
     let opened = ctx.tree.volume.open(ctx.node.issuer(), &place, OpenAccess::READ_WRITE).await;
     let handle = match opened {
         Ok(handle) => handle,
-        Err(VfsError::Replaced { .. } | VfsError::NotFound | VfsError::PathNotFound) => {
-            return Ok(Made::NameChanged);
-        }
+        Err(error) if error.is_gone() => return Ok(Made::NameChanged),
         Err(error) => return Err(error),
     };
     let supersede = plan.terms.disposition == CreateDisposition::SUPERSEDE;

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Weak};
 
 use holdfast_cluster::command::{Command, OpenTerms, Place};
-use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{State, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_proto::types::LeaseState;
 
-use super::open_path::Attempt;
+use super::open_path::{Attempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay};
@@ -81,8 +81,9 @@ pub(super) async fn run(
     }
     let repeatable = plan.terms.create_guid.is_some();
     match app_instance::decide(ctx, command, repeatable).await? {
-        Settled::Refused(Refusal::PlaceChanged) => Ok(Attempt::LookAgain),
-        Settled::Refused(refusal) => Err(refusal.into()),
+        Settled::Refused(refusal) => {
+            Box::pin(refuse_unless_stale(ctx, refusal, &found.place, Some(found.stat.key))).await
+        }
         Settled::Decided(Outcome::Granted(grant)) => {
             Box::pin(replay::finish(ctx, *grant, plan.answers)).await
         }

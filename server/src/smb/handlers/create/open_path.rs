@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::command::OpenTerms;
+use holdfast_cluster::command::{OpenTerms, Place};
+use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::{Open, State};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
@@ -77,6 +78,40 @@ async fn attempt_as_told(ctx: &RequestContext, plan: &OpenPlan) -> Result<Attemp
         resolved.name = name;
     }
     Box::pin(missing(ctx, plan, &resolved)).await
+}
+
+/// Handles the cluster's refusal of a CREATE for which `place` denoted `target`. A refusal that depends on the file
+/// counts only if the name still denotes it: other clients may have created, moved or deleted it since the lookup.
+pub(super) async fn refuse_unless_stale(
+    ctx: &RequestContext,
+    refusal: Refusal,
+    place: &Place,
+    target: Option<FileKey>,
+) -> Result<Attempt, Failure> {
+    let is_stale = match refusal {
+        Refusal::PlaceChanged => true,
+        Refusal::SharingViolation
+        | Refusal::FileNotAvailable
+        | Refusal::DeletePending
+        | Refusal::InvalidParameter => {
+            target != Some(ctx.tree.root.key) && !still_denotes(ctx, place, target).await?
+        }
+        _ => false,
+    };
+    if is_stale { Ok(Attempt::LookAgain) } else { Err(refusal.into()) }
+}
+
+async fn still_denotes(
+    ctx: &RequestContext,
+    place: &Place,
+    target: Option<FileKey>,
+) -> Result<bool, Failure> {
+    let dir = places::parent_dir(place)?;
+    let _permit = ctx.node.gate.enter_to_look().await?;
+    match ctx.tree.volume.lookup(ctx.node.issuer(), &dir, place.name()).await {
+        Err(error) if error.is_gone() => Ok(false),
+        entry => Ok(entry?.map(|entry| entry.stat.key) == target),
+    }
 }
 
 /// True if the file's directory entry answers this CREATE and the rest of its compound.
