@@ -42,6 +42,7 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
         return Ok(());
     }
     gap::pass(Gap::DecisionToStorage).await;
+    avoid_silly_rename(node, &duty.kind).await;
     let result = loop {
         let entered = node
             .gate
@@ -218,13 +219,20 @@ async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
             }
             sync_unless_gone(node, &**vfs, &dir).await
         }
-        DutyKind::Rename { file, from, to, replace, aside, link, .. } => {
+        DutyKind::Rename { file, from, to, replace, directory, aside, link } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
             let (from_dir, to_dir) = (places::parent_dir(from)?, places::parent_dir(to)?);
             let what = Named { dir: &from_dir, name: from.name(), key: *file };
             let replaced = replace.zip(aside.as_ref());
-            if let Some((replaced, aside)) = replaced {
-                set_aside(node, &**vfs, replaced, to, aside).await?;
+            match (*replace, aside) {
+                (Some(replaced), Some(aside)) => {
+                    set_aside(node, &**vfs, replaced, to, aside).await?
+                }
+                // A directory replaces a file in two steps. The name is free if a node has failed between them.
+                (Some(replaced), None) if !to.is_stream() && !directory => {
+                    check_name_taken(node, &**vfs, replaced, to).await?
+                }
+                _ => {}
             }
             let mode = replace.map_or(RenameMode::NeverReplace, RenameMode::Replace);
             let moved = match link {
@@ -248,15 +256,24 @@ async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
     }
 }
 
-/// True if a call on a directory has failed because the directory was removed, and its names with it.
-fn is_gone(error: &VfsError) -> bool {
-    matches!(error, VfsError::NotFound | VfsError::PathNotFound | VfsError::Replaced { .. })
-}
-
 async fn sync_unless_gone(node: &Node, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
     match vfs.sync_dir(node.issuer(), dir).await {
-        Err(error) if is_gone(&error) => Ok(()),
+        Err(error) if error.is_gone() => Ok(()),
         synced => synced,
+    }
+}
+
+/// Fails if the name that a rename is to replace has become free since its lookup. `name` has the
+/// case of the file that had it, so the request has to begin again with the client's spelling.
+async fn check_name_taken(
+    node: &Node,
+    vfs: &dyn Vfs,
+    expected: FileKey,
+    name: &Place,
+) -> Result<(), VfsError> {
+    match vfs.lookup(node.issuer(), &places::parent_dir(name)?, name.name()).await? {
+        Some(_) => Ok(()),
+        None => Err(VfsError::Replaced { expected, found: None }),
     }
 }
 
@@ -285,6 +302,26 @@ async fn set_aside(
         Err(VfsError::LeavesVolume) => Err(VfsError::Busy),
         Err(error) => Err(error),
         Ok(()) => vfs.sync_dir(node.issuer(), &hidden).await,
+    }
+}
+
+/// Closes this node's idle descriptors of the open file that a rename replaces, where they would leave it a hidden name.
+/// Its opens open it again when they need it.
+async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
+    let DutyKind::Rename { replace: Some(file), aside: Some(_), .. } = kind else { return };
+    if !node.volume(file.volume).is_some_and(|vfs| vfs.has_silly_rename()) {
+        return;
+    }
+    let state = node.cluster.state();
+    let opens = state.file(*file).into_iter().flat_map(|file| file.opens());
+    let local_opens: Vec<_> = opens
+        .filter_map(|open| node.sessions.get(open.bound_to()?.1)?.file_open(open.open_ref()))
+        .collect();
+    for open in local_opens {
+        // The storage step meets the same outage, and waits for its end.
+        if let Err(error) = open.descriptor.close_if_idle(&node.gate).await {
+            debug!(%file, %error, "cannot close a file before it is replaced");
+        }
     }
 }
 

@@ -225,6 +225,12 @@ pub trait Vfs: Send + Sync + fmt::Debug {
     /// The id that the volume has in the cluster.
     fn volume(&self) -> VolumeId;
 
+    /// True if a file that loses its name while this host has it open keeps a hidden one in its directory until it is
+    /// closed: the "silly rename" of NFS. That name counts as a link, and prevents the removal of the directory.
+    fn has_silly_rename(&self) -> bool {
+        false
+    }
+
     /// The directory that a share exports. `share_path` is a path from the root of the volume, in
     /// the storage's spelling.
     async fn root(&self, by: Issuer, share_path: &VolumePath) -> VfsResult<DirRef>;

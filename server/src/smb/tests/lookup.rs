@@ -9,12 +9,14 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
 use holdfast_proto::types::{
-    AccessMask, CreateDisposition, CreateOptions, FileTime, ShareAccess, VolumeId,
+    AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, ShareAccess, VolumeId,
 };
 use parking_lot::Mutex;
 
+use super::breaks::leased;
 use super::compound::{chain, read_attributes};
-use super::info::rename;
+use super::info::{open_with, rename};
+use super::naming::names;
 use super::{open, open_file};
 use crate::smb::testing::{self, WireClient};
 use crate::vfs::Vfs;
@@ -120,4 +122,29 @@ async fn a_rename_finds_no_path_if_its_destination_moves_after_the_lookup() {
     move_directory_after_lookup(&storage, mover).await;
     let (header, _) = client.call(rename(file_id, "d\\g", false)).await;
     assert_eq!(header.status, NtStatus::OBJECT_PATH_NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_rename_keeps_its_spelling_if_the_file_to_replace_moves_after_the_lookup() {
+    let (storage, mut client, mut mover) = set_up().await;
+    let options = CreateOptions::NON_DIRECTORY_FILE;
+    let source = open_with(&mut client, "g", AccessMask::DELETE, options).await;
+    let target = open_with(&mut mover, "B", AccessMask::DELETE, options).await;
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename(target, "moved", false)).await;
+        assert_eq!(header.status, NtStatus::SUCCESS);
+    }));
+    assert_eq!(client.call(rename(source, "b", true)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(names(&mut client, "b").await, ["b"]);
+}
+
+#[tokio::test]
+async fn a_lease_key_is_not_refused_for_a_file_that_was_created_with_it_after_the_lookup() {
+    let (storage, mut client, mut other) = set_up().await;
+    let request = leased("g", LeaseState::READ, true);
+    let first = request.clone();
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        assert_eq!(other.call(first).await.0.status, NtStatus::SUCCESS);
+    }));
+    assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
 }

@@ -56,7 +56,7 @@ async fn list(client: &mut WireClient, pattern: &str) -> Vec<DirectoryEntry> {
     entries
 }
 
-async fn names(client: &mut WireClient, pattern: &str) -> Vec<String> {
+pub(super) async fn names(client: &mut WireClient, pattern: &str) -> Vec<String> {
     list(client, pattern).await.into_iter().map(|entry| entry.name).collect()
 }
 

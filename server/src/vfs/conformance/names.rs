@@ -87,6 +87,11 @@ pub(crate) async fn rename_replaces_only_what_was_meant(vfs: Arc<dyn Vfs>) {
     let from = named(root, "b", key);
     let over = bench.vfs.rename(BY, from, root, "d", RenameMode::Replace(dir.key)).await;
     assert_eq!(over, Err(VfsError::IsADirectory));
+    let from = named(root, "d", dir.key);
+    let done = bench.vfs.rename(BY, from, root, "b", RenameMode::Replace(key)).await;
+    assert_eq!(done, Ok(Renamed::Moved));
+    assert_eq!(bench.names(root).await, ["b"]);
+    assert_eq!(bench.key(root, "b").await, Some(dir.key));
 }
 
 pub(crate) async fn rename_changes_case_alone(vfs: Arc<dyn Vfs>) {

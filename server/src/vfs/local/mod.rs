@@ -219,6 +219,10 @@ impl Vfs for LocalVolume {
         self.0.id
     }
 
+    fn has_silly_rename(&self) -> bool {
+        self.0.profile.has_silly_rename()
+    }
+
     async fn root(&self, _by: Issuer, share_path: &VolumePath) -> VfsResult<DirRef> {
         let path = share_path.clone();
         self.run(move |volume| volume.share_root(&path)).await

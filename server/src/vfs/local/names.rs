@@ -93,9 +93,15 @@ impl Volume {
                 Err(VfsError::IsADirectory)
             }
             (Some((replaced, _)), RenameMode::Replace(_)) => {
+                self.avoid_silly_rename(new.as_fd())?;
                 let last = is_last_name(new.as_fd(), name)?;
-                rustix::fs::renameat(&old, &*bytes_of(&from.name), new, &*bytes_of(name))
-                    .map_err(on("rename"))?;
+                match kind {
+                    Some(FileKind::Directory) => {
+                        self.replace_by_directory(old.as_fd(), &from.name, new.as_fd(), name)
+                    }
+                    _ => rustix::fs::renameat(&old, &*bytes_of(&from.name), new, &*bytes_of(name)),
+                }
+                .map_err(on("rename"))?;
                 if last {
                     self.forget_replaced(replaced);
                 }
@@ -103,13 +109,45 @@ impl Volume {
             }
             (None, _) | (Some(_), RenameMode::NeverReplace) => {
                 let is_dir = kind == Some(FileKind::Directory);
-                move_without_replacing(old.as_fd(), &from.name, new.as_fd(), name, is_dir)
-                    .map_err(on("rename"))
-                    .map(|()| Renamed::Moved)
+                let moved = match self.profile.has_silly_rename() {
+                    // The file is open, so that removing its old name after a link would leave a hidden one.
+                    true => rename_after_check(old.as_fd(), &from.name, new.as_fd(), name),
+                    false => {
+                        move_without_replacing(old.as_fd(), &from.name, new.as_fd(), name, is_dir)
+                    }
+                };
+                moved.map_err(on("rename")).map(|()| Renamed::Moved)
             }
         }?;
         self.note_rename(new.as_fd(), name, kind);
         Ok(renamed)
+    }
+
+    /// Gives a directory the name of a file, which POSIX cannot do in one step. The file waits in the staging directory, so
+    /// that it gets its name back if the directory cannot be moved.
+    fn replace_by_directory(
+        &self,
+        old: BorrowedFd<'_>,
+        from: &str,
+        new: BorrowedFd<'_>,
+        name: &str,
+    ) -> Result<(), Errno> {
+        let aside = name_aside()?;
+        rustix::fs::renameat(new, &*bytes_of(name), self.staging(), &*aside)?;
+        let moved = move_without_replacing(old, from, new, name, true);
+        match moved {
+            Ok(()) => take_away(self.staging(), &aside, FileKind::File),
+            Err(_) => move_without_replacing(self.staging(), &aside, new, name, false)?,
+        }
+        moved
+    }
+
+    /// Waits for this host's pending closes before a name in `dir` is removed, where they would keep it under a hidden one.
+    fn avoid_silly_rename(&self, dir: BorrowedFd<'_>) -> VfsResult<()> {
+        match self.profile.has_silly_rename() {
+            true => self.close_queues.wait_for_closes(dir),
+            false => Ok(()),
+        }
     }
 
     /// Updates the attributes of an object that was renamed to `name`. An error is only logged, because the rename has happened.
@@ -215,6 +253,7 @@ impl Volume {
         replaced: FileKey,
     ) -> VfsResult<()> {
         let aside = name_aside().map_err(on("create a link"))?;
+        self.avoid_silly_rename(new)?;
         let last = is_last_name(new, name)?;
         link(old, from, self.staging(), &aside)?;
         if let Err(errno) = rustix::fs::renameat(self.staging(), &*aside, new, &*bytes_of(name)) {
@@ -244,6 +283,7 @@ impl Volume {
         if self.is_hidden(what.dir.key, &what.name) {
             return Err(VfsError::InvalidName(NameRefusal::Reserved));
         }
+        self.avoid_silly_rename(dir.as_fd())?;
         let statx = match self.denoted_with_stat(dir.as_fd(), &what.name)? {
             None => {
                 // An earlier attempt may have been interrupted before this step.
@@ -325,7 +365,7 @@ pub(super) fn rename_no_replace(
 }
 
 /// Moves an object where the file system cannot rename without replacing. A file gets the new name by a link,
-/// and then loses the old one. A directory is renamed after a check, under the reservation of its name.
+/// and then loses the old one. A directory is renamed after a check.
 pub(super) fn move_by_links(
     from: BorrowedFd<'_>,
     old: &str,
@@ -334,11 +374,7 @@ pub(super) fn move_by_links(
     is_dir: bool,
 ) -> Result<(), Errno> {
     if is_dir {
-        return match Target::Child(to, new).statx() {
-            Ok(_) => Err(Errno::EXIST),
-            Err(Errno::NOENT) => rustix::fs::renameat(from, &*bytes_of(old), to, &*bytes_of(new)),
-            Err(errno) => Err(errno),
-        };
+        return rename_after_check(from, old, to, new);
     }
     match rustix::fs::linkat(from, &*bytes_of(old), to, &*bytes_of(new), AtFlags::empty()) {
         Err(Errno::EXIST) if is_half_moved(from, old, to, new)? => {}
@@ -348,6 +384,20 @@ pub(super) fn move_by_links(
         // A node that opens the volume removes the staged name of a file that has its final one.
         Err(Errno::NOENT) => Ok(()),
         result => result,
+    }
+}
+
+/// Renames an object unless its new name exists. Only the reservation of that name keeps it free in between.
+fn rename_after_check(
+    from: BorrowedFd<'_>,
+    old: &str,
+    to: BorrowedFd<'_>,
+    new: &str,
+) -> Result<(), Errno> {
+    match Target::Child(to, new).statx() {
+        Ok(_) => Err(Errno::EXIST),
+        Err(Errno::NOENT) => rustix::fs::renameat(from, &*bytes_of(old), to, &*bytes_of(new)),
+        Err(errno) => Err(errno),
     }
 }
 

@@ -105,6 +105,11 @@ impl Profile {
         }
     }
 
+    /// See [`Vfs::has_silly_rename`](crate::vfs::Vfs::has_silly_rename).
+    pub(super) fn has_silly_rename(self) -> bool {
+        self == Profile::Nfs
+    }
+
     /// True for the name under which NFS keeps a deleted file until this host has closed it: ".nfs", the file id and a
     /// counter.
     pub(super) fn is_deleted_open_file(self, name: &str) -> bool {

@@ -233,6 +233,15 @@ impl Descriptor {
         }
     }
 
+    /// Closes the file until its next use, unless it is in use or that would lose something. Fails if the storage cannot be
+    /// reached.
+    pub async fn close_if_idle(&self, gate: &Gate) -> VfsResult<()> {
+        match self.lend_open() {
+            Some(lent) => lent.give_up(gate).await,
+            None => Ok(()),
+        }
+    }
+
     /// True if the file is open at the moment.
     pub fn is_open(&self) -> bool {
         self.all.budget.lock().has(self.number)
