@@ -197,11 +197,15 @@ pub enum PlantedBug {
     RecordedDuringStep,
     /// A write waits for the leases that it has broken itself, and not for those that were granted and broken since.
     LaterBreaksOverlooked,
+    /// A node that waits for its storage does not answer other nodes, although fencing it would not help.
+    SilentDuringStall,
+    /// A fenced host does not ask for its storage again.
+    FenceIsPermanent,
 }
 
 impl PlantedBug {
     /// All bugs, in the order of declaration.
-    pub const ALL: [PlantedBug; 93] = [
+    pub const ALL: [PlantedBug; 95] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::ReclaimBeforeFence,
         PlantedBug::LeaseCheckedAtEnqueue,
@@ -295,6 +299,8 @@ impl PlantedBug {
         PlantedBug::ReadIndexReused,
         PlantedBug::RecordedDuringStep,
         PlantedBug::LaterBreaksOverlooked,
+        PlantedBug::SilentDuringStall,
+        PlantedBug::FenceIsPermanent,
     ];
 
     /// The name used on the simulator's command line.
@@ -394,6 +400,8 @@ impl PlantedBug {
             PlantedBug::ReadIndexReused => "read-index-reused",
             PlantedBug::RecordedDuringStep => "recorded-during-step",
             PlantedBug::LaterBreaksOverlooked => "later-breaks-overlooked",
+            PlantedBug::SilentDuringStall => "silent-during-stall",
+            PlantedBug::FenceIsPermanent => "fence-is-permanent",
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::command::{VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::limits;
 use holdfast_proto::types::VolumeId;
@@ -194,6 +195,9 @@ impl StorageHealth {
 /// A fence helps if another node can replace this one. It may also help against a single call that hangs on storage which
 /// answers probes. The time of a stall does not count against a call.
 pub fn is_worth_waiting_for(node: &Node) -> bool {
+    if planted::is(PlantedBug::SilentDuringStall) {
+        return false;
+    }
     let now = node.clock.boot();
     let oldest_start = node.gate.oldest_start();
     let tables = node.storage.tables.lock();

@@ -86,7 +86,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
     ),
     ("handles", &[Bug::ScavengerWithoutGeneration]),
     ("create once", &[Bug::NoCreateGuidDedupe, Bug::MarkRemovedBeforeGrant]),
-    ("conflicts", &[Bug::ReadIndexNotAwaited, Bug::CancelAnsweredAtOnce]),
+    ("conflicts", &[Bug::ReadIndexNotAwaited, Bug::CancelAnsweredAtOnce, Bug::SilentDuringStall]),
     (
         "locks",
         &[
@@ -137,7 +137,7 @@ pub const PROOFS: &[(&str, &[Bug])] = &[
             Bug::OpenedAloneBeneathRename,
         ],
     ),
-    ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote]),
+    ("progress", &[Bug::FramePerRead, Bug::NewSegmentWithoutVote, Bug::FenceIsPermanent]),
 ];
 
 /// Checkers that report violations only in their own tests. A bug that would break their promise breaks another

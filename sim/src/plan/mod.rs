@@ -67,6 +67,9 @@ const PROBED_BUGS: [PlantedBug; 12] = [
 const SEGMENT_BUGS: [PlantedBug; 2] =
     [PlantedBug::SegmentNamedBeforeSync, PlantedBug::SegmentRemovedBeforePurge];
 
+/// Bugs that need storage which stalls, or whose mounts a fence evicts.
+const STORAGE_BUGS: [PlantedBug; 2] = [PlantedBug::SilentDuringStall, PlantedBug::FenceIsPermanent];
+
 /// How the simulated cluster fences nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -192,7 +195,7 @@ impl Plan {
         if planted == Some(PlantedBug::BreakRecordedBeforeSent) {
             plan.wait_after_breaks();
         }
-        if planted.is_none() {
+        if planted.is_none_or(|bug| STORAGE_BUGS.contains(&bug)) {
             plan.add_storage_trouble();
         }
         plan.faults.sort_by_key(|(at, _)| *at);

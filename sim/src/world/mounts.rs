@@ -2,10 +2,11 @@
 //! incarnation keeps the mounts that its process has opened, so their death is final for it.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use holdfast_cluster::command::{NodeLife, VolumeTrouble, VolumeTroubleKind};
+use holdfast_cluster::command::{NodeIdentity, NodeLife, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
@@ -75,8 +76,17 @@ impl World {
 
 /// Opens the volumes of a process that has not joined yet.
 pub struct MountCheck {
-    pub world: Weak<World>,
-    pub host: u64,
+    world: Weak<World>,
+    host: u64,
+    /// Where fences evict mounts, a dead mount is replaced only after the process has asked for that.
+    may_remount: AtomicBool,
+}
+
+impl MountCheck {
+    pub fn new(world: &Arc<World>, host: u64) -> MountCheck {
+        let may_remount = AtomicBool::new(!world.plan.evicts_mounts());
+        MountCheck { world: Arc::downgrade(world), host, may_remount }
+    }
 }
 
 impl StorageCheck for MountCheck {
@@ -86,7 +96,9 @@ impl StorageCheck for MountCheck {
         let mut troubles = Vec::new();
         for volume in world.plan.volumes() {
             let mount = mounts.entry((self.host, volume)).or_default();
-            if mount.missing_until > world.recorder.now() {
+            let stays_dead =
+                mount.opened != mount.generation && !self.may_remount.load(Ordering::Relaxed);
+            if stays_dead || mount.missing_until > world.recorder.now() {
                 let why = "it is not mounted".to_owned();
                 troubles.push(VolumeTrouble { volume, kind: VolumeTroubleKind::Missing, why });
             } else {
@@ -98,5 +110,9 @@ impl StorageCheck for MountCheck {
 
     fn max_rejoin_delay(&self) -> Option<Duration> {
         self.world.upgrade()?.plan.evicts_mounts().then_some(MAX_REJOIN_DELAY)
+    }
+
+    fn restore(&self, _fenced: Option<NodeIdentity>) {
+        self.may_remount.store(true, Ordering::Relaxed);
     }
 }

@@ -91,7 +91,7 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
         clock: clock.clone(),
         random: random.clone(),
         fencer: Arc::new(SimFencer::new(Arc::downgrade(world))),
-        storage: Arc::new(MountCheck { world: Arc::downgrade(world), host: number }),
+        storage: Arc::new(MountCheck::new(world, number)),
         peer_handler: Arc::new(SlowToAnswer { inner: peers.clone(), world: Arc::downgrade(world) }),
     };
     let started = Member::start(config(world, number, boot), ports).await?;

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::start::{Parts, StartError, Starting};
 use crate::handle::SubmitError;
+use crate::planted::{self, PlantedBug};
 use crate::raft::membership::folder_identity::forgot;
 use crate::state::{NodeEnd, NodeRecord, NodeStatus};
 
@@ -42,6 +43,9 @@ impl Starting {
         let earlier = self.end_earlier_life(parts).await?;
         let fenced = earlier.filter(|record| record.status != NodeStatus::Ended(NodeEnd::Left));
         if let Some(record) = &fenced {
+            if planted::is(PlantedBug::FenceIsPermanent) {
+                return Ok(());
+            }
             self.delay_return(record.incarnation, max_delay).await;
         }
         self.ports.storage.restore(fenced.map(|record| record.identity));
