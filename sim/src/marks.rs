@@ -13,7 +13,7 @@ use crate::report::Counters;
 /// Beginning of a mark in a source file.
 const MARK: &str = concat!("sometimes", "!(");
 /// Folders of the workspace that may contain marks.
-const SOURCES: [&str; 4] = ["cluster/machine/src", "cluster/src", "server/src", "sim/src"];
+const SOURCES: [&str; 4] = ["cluster/machine/src", "cluster/src", "server", "sim/src"];
 /// How many of the rarest marks are printed.
 const RAREST: usize = 12;
 

@@ -92,7 +92,7 @@ fn sources(below: &Path, found: &mut Vec<PathBuf>) {
 fn all_sources() -> Vec<(String, String)> {
     let root = root();
     let mut paths = Vec::new();
-    for member in ["proto", "cluster", "gssapi", "server", "sim", "tests"] {
+    for member in ["proto", "cluster", "server", "sim", "tests"] {
         sources(&root.join(member), &mut paths);
     }
     paths.sort();
