@@ -13,7 +13,6 @@ pub mod config;
 pub mod doctor;
 pub mod framing;
 pub mod host;
-pub mod input;
 pub mod limits;
 pub mod metrics;
 pub mod node;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_server::input::{self, SizeLimit};
+use holdfast_input::SizeLimit;
 use madsim::runtime::Runtime;
 use parking_lot::Mutex;
 
@@ -73,8 +73,8 @@ fn arguments() -> Option<Arguments> {
 }
 
 fn plan() -> Result<Plan, String> {
-    let text =
-        input::read_text(std::io::stdin(), SizeLimit::PLAN).map_err(|error| error.to_string())?;
+    let text = holdfast_input::read_text(std::io::stdin(), SizeLimit::PLAN)
+        .map_err(|error| error.to_string())?;
     let plan = PlanFile::new("the worker's plan", text).plan(None, None)?;
     match plan.planted {
         Some(bug) if !plant(bug) => Err("this worker was built without planted bugs".to_owned()),

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::input::{self, SizeLimit};
+use holdfast_input::SizeLimit;
 
 /// The answer that counts. Anything else declines.
 const YES: &str = "yes";
@@ -21,7 +21,7 @@ pub fn confirm(question: &str, is_confirmed: bool) -> Result<(), String> {
     }
     eprint!("{question}\nType \"{YES}\" to go on: ");
     io::stderr().flush().map_err(|error| error.to_string())?;
-    let answer = input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
+    let answer = holdfast_input::read_line(io::stdin().lock(), SizeLimit::ANSWER);
     let answer = answer.map_err(|error| format!("nothing was done: {error}"))?;
     match answer.trim().eq_ignore_ascii_case(YES) {
         true => Ok(()),

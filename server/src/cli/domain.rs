@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use holdfast_cluster::ports::Random;
+use holdfast_input::SizeLimit;
 use tokio::time::Instant;
 
 use super::argument_values::yes_or_no;
@@ -17,7 +18,6 @@ use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on, password};
 use crate::admin::{AdminClient, pb};
 use crate::host::random::HostRandom;
-use crate::input::{self, SizeLimit};
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
 const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);
@@ -154,7 +154,7 @@ pub fn run(command: DomainCommand) -> CommandResult {
                 hand_over(&mut client, request).await
             }
             DomainCommand::Keytab { file, map_names, drop_old_keys, node } => {
-                let keytab = input::read_file(&file, SizeLimit::KEYTAB)
+                let keytab = holdfast_input::read_file(&file, SizeLimit::KEYTAB)
                     .map_err(|error| format!("{}: {error}", file.display()))?;
                 let request = pb::PutKeytabRequest { keytab, maps_names: map_names, drop_old_keys };
                 hand_over(&mut node.connect().await?, request).await
@@ -258,7 +258,7 @@ impl Account {
         if !run_with_password(&mut join, &password)?.status.success() {
             return Err("adcli has failed; nothing was changed in the cluster".into());
         }
-        Ok(input::read_file(&keytab, SizeLimit::KEYTAB)?)
+        Ok(holdfast_input::read_file(&keytab, SizeLimit::KEYTAB)?)
     }
 
     /// True if the domain has an account with the name of the cluster.

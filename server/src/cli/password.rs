@@ -3,7 +3,7 @@
 
 use std::io::{self, IsTerminal};
 
-use crate::input::{self, SizeLimit};
+use holdfast_input::SizeLimit;
 
 /// Maximum length in characters. Longer input is a mistake: a file was piped in.
 const PASSWORD_MAX: usize = 256;
@@ -22,7 +22,7 @@ pub fn read(user: &str) -> Result<String, Box<dyn std::error::Error + Send + Syn
     let password = if io::stdin().is_terminal() {
         rpassword::prompt_password(format!("Password for \"{user}\": "))?
     } else {
-        let line = input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
+        let line = holdfast_input::read_line(io::stdin().lock(), SizeLimit::PASSWORD);
         line.map_err(|error| format!("standard input: {error}"))?.as_str().to_owned()
     };
     check(&password)?;

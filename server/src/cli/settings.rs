@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_input::SizeLimit;
 
 use super::CommandResult;
 use super::confirmation::confirm;
@@ -10,7 +11,6 @@ use super::node_selector::{NodeSelector, done};
 use crate::admin::pb;
 use crate::admin::pb::import_step::Kind;
 use crate::host::folder::write_whole;
-use crate::input::{self, SizeLimit};
 
 pub const EXPORT: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \
@@ -58,8 +58,8 @@ pub async fn export(arguments: ExportArguments) -> CommandResult {
 
 pub async fn import(arguments: ImportArguments) -> CommandResult {
     let ImportArguments { file, replace, dry_run, yes, node } = arguments;
-    let text =
-        input::read_text_file(&file, SizeLimit::SETTINGS).map_err(|error| named(&file, error))?;
+    let text = holdfast_input::read_text_file(&file, SizeLimit::SETTINGS)
+        .map_err(|error| named(&file, error))?;
     let mut client = node.connect().await?;
     let mut request = pb::ImportSettingsRequest { text, replace, ..Default::default() };
     let steps =

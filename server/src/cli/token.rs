@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_cluster::raft::fetch_parcel;
+use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
 use zeroize::Zeroizing;
 
@@ -22,7 +23,6 @@ use crate::host::certificates::{
 use crate::host::clock::HostClock;
 use crate::host::folder::NodeFolder;
 use crate::host::random::HostRandom;
-use crate::input::{self, SizeLimit};
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]
@@ -119,6 +119,6 @@ fn read_token() -> io::Result<Zeroizing<String>> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password("Token: ").map(Zeroizing::new);
     }
-    input::read_line(io::stdin().lock(), SizeLimit::TOKEN)
+    holdfast_input::read_line(io::stdin().lock(), SizeLimit::TOKEN)
         .map_err(|error| io::Error::other(format!("standard input: {error}")))
 }

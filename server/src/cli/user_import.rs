@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_input::SizeLimit;
 use holdfast_proto::types::FoldedName;
 
 use super::CommandResult;
 use super::node_selector::{NodeSelector, done};
 use crate::admin::{check_stored_user_name, check_user_name, pb};
-use crate::input::{self, SizeLimit};
 
 pub const LONG_ABOUT: &str = "Add users of a Samba server with their passwords, from the output of `pdbedit -Lw`.\n\n\
     Either all users of the file are added or none. Accounts of computers and accounts without a password are left out, \
@@ -50,7 +50,7 @@ struct Accounts {
 
 pub async fn run(arguments: ImportArguments) -> CommandResult {
     let ImportArguments { file, replace, node } = arguments;
-    let content = input::read_text_file(&file, SizeLimit::USER_LIST)
+    let content = holdfast_input::read_text_file(&file, SizeLimit::USER_LIST)
         .map_err(|error| format!("{}: {error}", file.display()))?;
     let Accounts { accounts, left_out } = parse(&content)?;
     let mut client = node.connect().await?;
@@ -84,7 +84,7 @@ fn parse(content: &str) -> Result<Accounts, String> {
     let (mut found, mut wrong) = (Accounts::default(), Vec::new());
     let mut lines_of = BTreeMap::new();
     for (line, text) in (1..).zip(content.lines()) {
-        let text = input::trim_line(text);
+        let text = holdfast_input::trim_line(text);
         if text.is_empty() || text.starts_with('#') {
             continue;
         }

@@ -25,9 +25,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use holdfast_input::{InputError, SizeLimit};
 use holdfast_proto::types::{NodeId, VolumeId};
 
-use crate::input::{self, InputError, SizeLimit};
 use crate::vfs::SnapshotPattern;
 pub use fence::{
     AgentParameters, CephFsFence, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse,
@@ -89,7 +89,7 @@ impl NodeConfig {
     /// Reads and checks a configuration file. Relative paths in it start at the folder of the file.
     pub fn load(file: &Path) -> Result<NodeConfig, ConfigError> {
         let unreadable = |error| ConfigError::Unreadable { file: file.to_owned(), error };
-        let text = match input::read_text_file(file, SizeLimit::CONFIGURATION) {
+        let text = match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION) {
             Ok(text) => text,
             Err(InputError::Encoding { line, problem }) => {
                 let problem = Problem { line, setting: String::new(), what: problem.to_string() };

@@ -8,12 +8,12 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use holdfast_input::LineIndex;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::problem::Problem;
 use super::suggestion::{elsewhere, nearest};
-use crate::input::{self, LineIndex};
 
 /// A parsed file, and its problems so far.
 pub struct Document<'t> {
@@ -29,7 +29,7 @@ impl<'t> Document<'t> {
         let table = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let line = lines.line_of(offset);
-            let message = input::explain_syntax_error(text, offset, error.message());
+            let message = holdfast_input::explain_syntax_error(text, offset, error.message());
             let what = syntax_problem(text, line, &message);
             Problem { line, setting: String::new(), what }
         })?;

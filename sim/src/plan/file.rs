@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_server::input::{self, SizeLimit};
+use holdfast_input::SizeLimit;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
@@ -42,7 +42,7 @@ impl PlanFile {
     /// The file cannot be read.
     pub fn read(path: &Path) -> Result<PlanFile, String> {
         let name = path.display().to_string();
-        let text = input::read_text_file(path, SizeLimit::PLAN)
+        let text = holdfast_input::read_text_file(path, SizeLimit::PLAN)
             .map_err(|error| format!("{name}: {error}"))?;
         Ok(PlanFile { name, text })
     }

@@ -1,12 +1,12 @@
 //! Parses a settings file. Each user, share, group and address is parsed by itself, so that all wrong ones are reported.
 
+use holdfast_input::LineIndex;
 use serde::de::DeserializeOwned;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 
 use super::file::{END, FORMAT, SettingsFile};
 use super::problems::Problems;
-use crate::input::{self, LineIndex};
 
 /// The most blanks, line ends and punctuation marks of a file. The parser's memory grows with them rather than with the
 /// file's size. An export of the most users that a cluster holds has about 3 million.
@@ -33,7 +33,7 @@ impl SettingsFile {
         let mut root = DeTable::parse(body)
             .map_err(|error| {
                 let offset = error.span().map_or(0, |span| span.start);
-                let message = input::explain_syntax_error(body, offset, error.message());
+                let message = holdfast_input::explain_syntax_error(body, offset, error.message());
                 format!("line {}: {message}", parser.lines.line_of(offset))
             })?
             .into_inner();

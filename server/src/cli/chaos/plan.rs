@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_input::SizeLimit;
 use holdfast_proto::types::NodeId;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -17,7 +18,6 @@ use super::schedule::draw_moment;
 use super::spelling;
 use super::strike::{Begin, Strike, Target};
 use crate::config::NODES_MAX;
-use crate::input::{self, SizeLimit};
 
 /// A plan with every kind of setting.
 pub const EXAMPLE: &str = include_str!("example.toml");
@@ -54,7 +54,7 @@ impl Plan {
     /// The first mistake, with its line and what to write instead.
     pub fn read(file: &Path) -> Result<Plan, String> {
         let name = file.display().to_string();
-        let text = input::read_text_file(file, SizeLimit::PLAN)
+        let text = holdfast_input::read_text_file(file, SizeLimit::PLAN)
             .map_err(|error| format!("{name}: {error}"))?;
         Plan::parse(&name, &text)
     }
@@ -63,7 +63,10 @@ impl Plan {
         let source = Source { name, text };
         let table = DeTable::parse(text).map_err(|error| {
             let span = error.span().unwrap_or_default();
-            source.wrong(&span, input::explain_syntax_error(text, span.start, error.message()))
+            source.wrong(
+                &span,
+                holdfast_input::explain_syntax_error(text, span.start, error.message()),
+            )
         })?;
         let mut plan = Plan::default();
         for (key, value) in table.get_ref().iter() {

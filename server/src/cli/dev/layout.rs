@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ports::Random;
+use holdfast_input::SizeLimit;
 use holdfast_proto::rpc::epm;
 use holdfast_proto::types::{NodeId, VolumeId};
 use parking_lot::Mutex;
@@ -24,7 +25,6 @@ use crate::host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NO
 use crate::host::clock::HostClock;
 use crate::host::folder::{Beginning, NodeFolder, write_whole};
 use crate::host::random::HostRandom;
-use crate::input::{self, SizeLimit};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -334,7 +334,7 @@ fn must_be_empty(root: &Path) -> Result<(), Error> {
 }
 
 fn read_remembered(file: &Path) -> Result<Option<Remembered>, Error> {
-    match input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(io::Error::from) {
+    match holdfast_input::read_text_file(file, SizeLimit::CONFIGURATION).map_err(io::Error::from) {
         Ok(text) => match toml::from_str(&text) {
             Ok(remembered) => Ok(Some(remembered)),
             Err(error) => Err(format!("{}: {error}", file.display()).into()),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use holdfast_cluster::ports::Random;
+use holdfast_input::SizeLimit;
 use holdfast_model::campaign::Campaign;
 use holdfast_model::deviation::Deviation;
 use holdfast_model::history::{History, Mode, Topology, generate};
@@ -24,7 +25,6 @@ use super::share_address::{self, ShareAddress};
 use super::stop_signal::Stop;
 use super::{argument_values, password};
 use crate::host::random::HostRandom;
-use crate::input::{self, SizeLimit};
 use report::Tally;
 
 pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \
@@ -135,7 +135,7 @@ impl Script {
             });
         }
         let read = |path: &PathBuf| -> Result<History, Error> {
-            Ok(input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
+            Ok(holdfast_input::read_text_file(path, SizeLimit::DIALOGUE)?.parse()?)
         };
         let named = |path: &PathBuf| match read(path) {
             Ok(history) => Ok((path.display().to_string(), history)),

@@ -9,7 +9,6 @@ use holdfast_proto::types::{Guid, NodeId};
 
 use super::{CertificatesError, Parcel, at, make_private};
 use crate::host::folder::write_whole;
-use crate::input;
 
 /// The folder of certificates that a node's configuration names.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,11 +95,11 @@ pub(super) fn read_private(path: &Path) -> Result<String, CertificatesError> {
     if mode & 0o077 != 0 {
         return Err(CertificatesError::Open { path: path.to_owned(), mode });
     }
-    input::read_pem(file).map_err(|error| at(path)(error.into()))
+    holdfast_input::read_pem(file).map_err(|error| at(path)(error.into()))
 }
 
 /// Reads a file that contains certificates only.
 pub(super) fn read_public(path: &Path) -> Result<String, CertificatesError> {
     let file = File::open(path).map_err(at(path))?;
-    input::read_pem(file).map_err(|error| at(path)(error.into()))
+    holdfast_input::read_pem(file).map_err(|error| at(path)(error.into()))
 }

@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, VolumeId};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
@@ -23,7 +24,6 @@ use super::names::move_without_replacing;
 use super::profile::Profile;
 use super::target::Target;
 use super::volume::{beneath, retry};
-use crate::input::{self, SizeLimit};
 use crate::vfs::name_rules::{STAGING_FOLDER, STREAMS_FOLDER};
 
 /// Name of the mark's file in the staging folder.
@@ -76,7 +76,7 @@ impl VolumeMark {
             Err(Errno::NOENT) => return Ok(None),
             opened => opened?,
         };
-        let text = input::read_text(std::fs::File::from(file), SizeLimit::VOLUME_MARK)?;
+        let text = holdfast_input::read_text(std::fs::File::from(file), SizeLimit::VOLUME_MARK)?;
         let damaged =
             |why: String| io::Error::new(ErrorKind::InvalidData, format!("{path}: {why}"));
         let read: Text = toml::from_str(&text).map_err(|error| damaged(error.to_string()))?;

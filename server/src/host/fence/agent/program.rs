@@ -7,12 +7,12 @@ use std::io::BufReader;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use holdfast_input::SizeLimit;
 use zeroize::Zeroizing;
 
 use super::metadata::AgentMetadata;
 use crate::config::{AgentParameters, FenceCommand};
 use crate::host::fence::command::run::{CommandEnd, run_with_input};
-use crate::input::{self, SizeLimit};
 
 /// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
 const OUTPUT_MAX: usize = 256 << 10;
@@ -128,7 +128,7 @@ pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata,
 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
     let file = File::open(path).map_err(|error| unreadable(path, &error))?;
-    let secret = input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
+    let secret = holdfast_input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
         .map_err(|error| format!("{}: {error}", path.display()))?;
     match secret.trim().is_empty() {
         true => Err(format!("{} is empty; write the secret in its first line", path.display())),
