@@ -21,6 +21,5 @@ pub mod rpc;
 pub mod server_identity;
 pub mod smb;
 pub mod tasks;
-pub mod vfs;
 #[cfg(not(madsim))]
 pub mod witness;

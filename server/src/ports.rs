@@ -6,4 +6,4 @@ pub use holdfast_cluster::handle::{Cluster, NodeLease, SubmitError};
 pub use holdfast_cluster::peer::{PeerHandler, PeerReply, PeerRequest, PeerSilent};
 pub use holdfast_cluster::ports::{Clock, Random};
 
-pub use crate::vfs::{Vfs, VfsFile};
+pub use holdfast_vfs::{Vfs, VfsFile};

@@ -13,7 +13,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ),
     ("proto/src", &["tokio", "std::net::Tcp", "std::fs", "SystemTime"], "wire formats are pure"),
     ("server/src/framing", &["tokio::", "crate::vfs", "holdfast_cluster::"], "framing does no I/O"),
-    ("server/src/vfs", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
+    ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
     ("server/src/smb/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
     (
         "server/src/node/opens/gate",
@@ -63,7 +63,7 @@ const DOCUMENT_ROOTS: &[(&str, &str)] = &[
     ("", ""),
     ("machine/", "cluster/machine/src/"),
     ("raft/", "cluster/src/raft/"),
-    ("vfs/", "server/src/vfs/"),
+    ("vfs/", "server/vfs/src/"),
 ];
 
 /// First words of a doc comment that cannot be understood without the comment before it.

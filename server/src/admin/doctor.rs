@@ -155,11 +155,11 @@ mod tests {
     use std::time::Duration;
 
     use holdfast_cluster::handle::Cluster;
+    use holdfast_vfs::Vfs;
+    use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
     use crate::smb::testing;
-    use crate::vfs::Vfs;
-    use crate::vfs::memory::MemoryVolume;
 
     #[tokio::test]
     async fn a_single_node_has_only_findings_of_its_own() {

@@ -108,11 +108,11 @@ mod tests {
     use holdfast_proto::types::{
         AccessMask, CreateDisposition, OplockLevel, ShareAccess, VolumeId,
     };
+    use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
     use crate::smb::testing;
     use crate::smb::testing::WireClient;
-    use crate::vfs::memory::MemoryVolume;
 
     #[tokio::test]
     async fn the_holder_of_a_file_is_shown_with_what_it_caches() {

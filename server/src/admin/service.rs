@@ -15,6 +15,7 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_vfs::VolumePath;
 use parking_lot::Mutex;
 use tonic::{Code, Request, Response, Status};
 
@@ -38,7 +39,6 @@ use crate::host::fence::FenceLog;
 use crate::metrics::Counts;
 use crate::node::open_files::SuspectedHolders;
 use crate::node::{Node, open_files};
-use crate::vfs::VolumePath;
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;

@@ -1,10 +1,10 @@
 //! Checks that a share leads to an existing folder.
 
 use holdfast_cluster::command::ShareSettings;
+use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
 
 use crate::node::Node;
-use crate::vfs::{VfsError, VolumePath};
 
 /// Refuses a share whose folder this node does not find: clients would not find it either.
 pub(super) async fn must_have_folder(node: &Node, settings: &ShareSettings) -> Result<(), Status> {
@@ -42,12 +42,12 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_proto::types::VolumeId;
+    use holdfast_vfs::Vfs;
+    use holdfast_vfs::local::LocalVolume;
+    use tempfile::TempDir;
 
     use super::*;
     use crate::smb::testing;
-    use crate::vfs::Vfs;
-    use crate::vfs::local::LocalVolume;
-    use tempfile::TempDir;
 
     #[tokio::test]
     async fn a_share_needs_an_existing_directory() {

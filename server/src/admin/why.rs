@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::ShareRecord;
 use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};
+use holdfast_vfs::unix_rights::{UnixRights, security_of_share};
+use holdfast_vfs::{KeptSecurity, OpenAccess, VfsError, VolumePath};
 use tonic::Status;
 
 use super::pb;
@@ -14,9 +17,6 @@ use super::share_access::Names;
 use crate::access::{self, Rule, SHARE_READ, Token, granted_by_share};
 use crate::auth::{DomainUser, UnixIds, groups_of, sid_of};
 use crate::node::Node;
-use crate::vfs::unix_rights::{UnixRights, security_of_share};
-use crate::vfs::{KeptSecurity, OpenAccess, VfsError, VolumePath};
-use holdfast_cluster::outcome::Refusal;
 
 /// What is explained, each by one right that stands for it.
 const RIGHTS: [(&str, AccessMask); 4] = [
@@ -297,11 +297,11 @@ mod tests {
 
     use holdfast_cluster::command::{Command, ShareEntry};
     use holdfast_proto::types::VolumeId;
+    use holdfast_vfs::Vfs;
+    use holdfast_vfs::local::LocalVolume;
 
     use super::*;
     use crate::smb::testing::{self, USER};
-    use crate::vfs::Vfs;
-    use crate::vfs::local::LocalVolume;
 
     #[tokio::test]
     async fn the_rule_that_decides_is_named() {

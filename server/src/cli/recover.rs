@@ -8,6 +8,7 @@ use holdfast_cluster::ports::{Clock, Random};
 use holdfast_cluster::raft::Survivor;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
+use holdfast_vfs::local::VolumeMark;
 
 use super::CommandResult;
 use super::confirmation::confirm;
@@ -18,7 +19,6 @@ use crate::host::audit::{self, AuditKind};
 use crate::host::clock::HostClock;
 use crate::host::folder::{FolderLock, NodeFolder, hand_over};
 use crate::host::random::HostRandom;
-use crate::vfs::local::VolumeMark;
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\
     A cluster decides nothing while half of its nodes or more are away. If their data directories still exist, start \

@@ -7,6 +7,8 @@ use std::path::Path;
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_proto::types::{FoldedName, VolumeId};
+use holdfast_vfs::VolumePath;
+use holdfast_vfs::local::LocalVolume;
 
 use self::host_options::ModeOption;
 use super::announce::{self, AnnounceArguments};
@@ -18,8 +20,6 @@ use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, 
 use super::{CommandResult, block_on, folder_access};
 use crate::admin::{AdminClient, AdminError, pb};
 use crate::doctor::mac_metadata;
-use crate::vfs::VolumePath;
-use crate::vfs::local::LocalVolume;
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const CA_TIMEOUT_MILLIS: u64 = 180_000;

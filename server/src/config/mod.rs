@@ -25,14 +25,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use holdfast_input::{InputError, SizeLimit};
-use holdfast_proto::types::{NodeId, VolumeId};
-
-use crate::vfs::SnapshotPattern;
 pub use fence::{
     AgentParameters, CephFsFence, FenceAgent, FenceCommand, FenceMethod, FenceSettings, FenceUse,
     VolumeFence, WatchdogSettings,
 };
+use holdfast_input::{InputError, SizeLimit};
+use holdfast_proto::types::{NodeId, VolumeId};
+use holdfast_vfs::SnapshotPattern;
 pub use metrics::MetricsSettings;
 pub use problem::{ConfigError, Problem};
 use reader::{Document, Section};

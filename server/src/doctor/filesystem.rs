@@ -1,8 +1,9 @@
 //! Judges a file system by its type and options.
 
+use holdfast_vfs::MountReport;
+
 use super::finding::Finding;
-use crate::vfs::MountReport;
-pub use crate::vfs::mount_table::{Mount, mount_of};
+pub use holdfast_vfs::mount_table::{Mount, mount_of};
 
 /// Groups of file systems that are judged alike.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

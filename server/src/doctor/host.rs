@@ -7,6 +7,9 @@ use std::{fs, io};
 
 use holdfast_cluster::disk::{Disk, LocalDisk};
 use holdfast_proto::types::VolumeId;
+use holdfast_vfs::local::LocalVolume;
+use holdfast_vfs::name_rules::TRIAL_FOLDER;
+use holdfast_vfs::{Issuer, Vfs};
 
 use super::filesystem::{self, Mount};
 use super::sync::{self, SyncLimits};
@@ -14,9 +17,6 @@ use super::{Finding, Level, clock, mac_metadata, space};
 use crate::config::NodeConfig;
 use crate::host::clock::HostClock;
 use crate::host::folder::{NodeFolder, lacks_mark};
-use crate::vfs::local::LocalVolume;
-use crate::vfs::name_rules::TRIAL_FOLDER;
-use crate::vfs::{Issuer, Vfs};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 
@@ -183,8 +183,9 @@ pub fn answer_wait(config: &NodeConfig) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tempfile::TempDir;
+
+    use super::*;
 
     #[tokio::test]
     async fn measuring_syncs_leaves_the_directory_unchanged() {

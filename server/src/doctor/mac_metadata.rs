@@ -3,10 +3,11 @@
 
 use std::path::Path;
 
+use holdfast_vfs::local::LocalVolume;
+use holdfast_vfs::mac_metadata::go_through;
+use holdfast_vfs::{Issuer, Vfs, VolumePath};
+
 use super::Finding;
-use crate::vfs::local::LocalVolume;
-use crate::vfs::mac_metadata::go_through;
-use crate::vfs::{Issuer, Vfs, VolumePath};
 
 /// Maximum number of files that are examined.
 const FILES_MAX: u64 = 1000;

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{DutyId, IntentId, OpenRef};
 use holdfast_proto::types::SessionId;
+use holdfast_vfs::VfsResult;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::vfs::VfsResult;
 
 /// The most results of duties that are kept for late requests.
 const DUTY_RESULTS_MAX: usize = 8_192;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use holdfast_cluster::change::{Change, ChangeListener};
 use holdfast_cluster::command::Place;
 use holdfast_proto::types::{FileKey, VolumeId};
+use holdfast_vfs::{NameChange, Vfs};
 
 use crate::node::change_notify::Watches;
 use crate::node::tunnel_cache::TunnelCache;
-use crate::vfs::{NameChange, Vfs};
 
 /// All receivers of directory changes on one node.
 pub struct ChangeListeners {

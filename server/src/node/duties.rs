@@ -3,7 +3,6 @@
 //!
 //! Each step is idempotent: a node may have carried it out and died before it could record that.
 
-use crate::node::request::submit::submit_until_decided;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,14 +12,15 @@ use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
+use holdfast_vfs::{DirRef, IntentMark, Named, RenameMode, VfsError};
 use tracing::{debug, info, warn};
 
 use crate::node::active_work::WorkItem;
 use crate::node::opens::gate::GateError;
 use crate::node::request::Failure;
+use crate::node::request::submit::submit_until_decided;
 use crate::node::{Node, places};
 use crate::ports::{SubmitError, Vfs};
-use crate::vfs::{DirRef, IntentMark, Named, RenameMode, VfsError};
 
 /// Pause before a step is tried again because the storage did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -489,12 +489,12 @@ mod tests {
         AccessMask, CreateDisposition, CreateOptions, FileAttributes, OplockLevel, ShareAccess,
         Sid, VolumeId,
     };
+    use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
     use crate::ports::Cluster;
     use crate::smb::testing;
     use crate::smb::testing::{LocalCluster, WireClient};
-    use crate::vfs::memory::MemoryVolume;
 
     /// A node with the duty to delete the file `f`, and the client that has closed that file.
     async fn deleting() -> (Arc<Node>, Arc<LocalCluster>, Duty, WireClient) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{FenceProof, VolumeTroubleKind};
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus};
+use holdfast_vfs::{LockHolder, LockHolders};
 
 use crate::ports::{Clock, Cluster};
-use crate::vfs::{LockHolder, LockHolders};
 
 /// How long storage may keep the locks of a host that was cut off: NFS servers keep them for 90 s
 /// by default.

@@ -29,6 +29,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_cluster::command::{ClientPath, NtlmRule};
 use holdfast_proto::types::{ClientGuid, SessionId, VolumeId};
+use holdfast_vfs::Issuer;
 use parking_lot::Mutex;
 
 use crate::auth::{
@@ -57,7 +58,6 @@ use crate::node::storage_health::StorageHealth;
 use crate::node::tunnel_cache::TunnelCache;
 use crate::node::witness::Witness;
 use crate::ports::{Clock, Cluster, Random, Vfs};
-use crate::vfs::Issuer;
 
 /// The shared services of a node. There is one value for each incarnation.
 pub struct Node {

@@ -3,8 +3,7 @@
 
 use holdfast_cluster::command::Place;
 use holdfast_proto::types::FileKey;
-
-use crate::vfs::{self, DirRef, VfsError, VolumePath};
+use holdfast_vfs::{DirRef, VfsError, VolumePath};
 
 /// The directory that contains the file.
 pub fn parent_dir(place: &Place) -> Result<DirRef, VfsError> {
@@ -14,8 +13,8 @@ pub fn parent_dir(place: &Place) -> Result<DirRef, VfsError> {
 }
 
 /// The path and key with which the storage opens the file.
-pub fn of_file(place: &Place, key: FileKey) -> Result<vfs::FileRef, VfsError> {
-    Ok(vfs::FileRef { path: VolumePath::parse(&place.path)?, key })
+pub fn of_file(place: &Place, key: FileKey) -> Result<holdfast_vfs::FileRef, VfsError> {
+    Ok(holdfast_vfs::FileRef { path: VolumePath::parse(&place.path)?, key })
 }
 
 /// The place of `name` in `dir`, in exactly this spelling.

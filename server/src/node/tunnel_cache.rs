@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::{FileKey, FileTime, FoldedName};
+use holdfast_vfs::short_names::{is_short, is_short_name_of, may_be_short_name};
+use holdfast_vfs::{NameChange, is_stream};
 use parking_lot::Mutex;
 
 use crate::ports::Clock;
-use crate::vfs::short_names::{is_short, is_short_name_of, may_be_short_name};
-use crate::vfs::{NameChange, is_stream};
 
 /// How long a name is remembered.
 const ENTRY_LIFETIME: Duration = Duration::from_secs(15);
@@ -104,9 +104,10 @@ impl TunnelCache {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_vfs::short_names::short_name;
+
     use super::*;
     use crate::smb::testing::{StillClock, move_clocks};
-    use crate::vfs::short_names::short_name;
 
     #[test]
     fn a_creation_time_is_remembered_for_a_while() {

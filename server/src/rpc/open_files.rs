@@ -1,12 +1,12 @@
 //! Lists open files for administrators, and closes them ([MS-SRVS] 3.1.4.2, 3.1.4.4).
 
-use crate::vfs::foreign_names;
 use std::collections::BTreeMap;
 
 use holdfast_cluster::state::Open;
 use holdfast_proto::rpc::NetStatus;
 use holdfast_proto::rpc::srvsvc::{FileEnumRequest, FileEnumResponse, FileInfo};
 use holdfast_proto::types::{FileKey, OpenId, Sid};
+use holdfast_vfs::foreign_names;
 
 use super::{Facts, principals, srvsvc};
 use crate::limits::PIPE_BUFFER_MAX;

@@ -13,11 +13,11 @@ use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::{NodeRecord, NodeStatus, State};
 use holdfast_cluster::{sometimes, version};
 use holdfast_proto::types::VolumeId;
+use holdfast_vfs::{ProbeDepth, Vfs, VfsError};
 use tokio::time::timeout;
 use tracing::{debug, error, info, warn};
 
 use crate::node::{Node, storage_health};
-use crate::vfs::{ProbeDepth, Vfs, VfsError};
 
 /// Pause between two probes of a volume.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

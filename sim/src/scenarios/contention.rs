@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use holdfast_server::vfs::FileKind;
+use holdfast_vfs::FileKind;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 

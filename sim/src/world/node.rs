@@ -18,7 +18,7 @@ use holdfast_server::node::Node;
 use holdfast_server::tasks::incarnation::Incarnation;
 use holdfast_server::tasks::peer_responder::PeerResponder;
 use holdfast_server::tasks::storage_monitor;
-use holdfast_server::vfs::Vfs;
+use holdfast_vfs::Vfs;
 use tokio::time::sleep;
 
 use super::address::{PEER_PORT, node_ip};

@@ -13,11 +13,11 @@ use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::{FileTime, NodeId, OpenId, VolumeId};
-use holdfast_server::vfs::memory::{
+use holdfast_vfs::memory::{
     Apply, Dropped, Latency, MemoryVolume, Observer, Operation, Queued, StorageControl, Submitted,
     World as StorageWorld,
 };
-use holdfast_server::vfs::{Issuer, VfsError};
+use holdfast_vfs::{Issuer, VfsError};
 use madsim::runtime::Handle;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_proto::types::VolumeId;
-use holdfast_server::vfs::memory::Submitted;
+use holdfast_vfs::memory::Submitted;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

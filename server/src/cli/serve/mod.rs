@@ -22,9 +22,8 @@ use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{Snapshots, StartError};
 use holdfast_cluster::version;
 use holdfast_proto::types::VolumeId;
+use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
-
-use assembly::Ended;
 
 use crate::cli::CommandResult;
 use crate::cli::node_selector::ConfigFile;
@@ -32,7 +31,7 @@ use crate::config::{NodeConfig, WatchdogSettings};
 use crate::host::clock::HostClock;
 use crate::host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
 use crate::host::random::HostRandom;
-use crate::vfs::local::BLOCKING_THREADS_MAX;
+use assembly::Ended;
 pub use faults::{FreezeArguments, freeze_process};
 pub use process::log_to_stderr;
 
@@ -186,12 +185,12 @@ mod tests {
 
     use holdfast_proto::types::Guid;
     use rustix::fs::Mode;
+    use tempfile::TempDir;
     use tokio::time::{sleep, timeout};
 
     use super::*;
     use crate::admin::AdminClient;
     use crate::host::folder::Beginning;
-    use tempfile::TempDir;
 
     const SOON: Duration = Duration::from_secs(5);
     const SETTINGS: &str = "[node]\nid = 1\nfolder = \"node\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n\

@@ -16,6 +16,8 @@ use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::ports::{Random, StorageCheck};
 use holdfast_cluster::signal::Signal;
 use holdfast_proto::types::{Guid, Incarnation, VolumeId};
+use holdfast_vfs::local::{LocalVolume, VolumeMark};
+use holdfast_vfs::{Issuer, ProbeDepth, Vfs, VfsError};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use tokio::time::{sleep, timeout};
@@ -26,8 +28,6 @@ use crate::admin::VolumesView;
 use crate::config::NodeConfig;
 use crate::host::folder::{Recognised, VolumeNotes};
 use crate::host::random::HostRandom;
-use crate::vfs::local::{LocalVolume, VolumeMark};
-use crate::vfs::{Issuer, ProbeDepth, Vfs, VfsError};
 
 /// How often missing storage is looked for, and marks are compared with those of the cluster.
 const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -490,9 +490,10 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
+    use tempfile::TempDir;
+
     use super::*;
     use crate::smb::testing::LocalCluster;
-    use tempfile::TempDir;
 
     const ID: VolumeId = VolumeId(1);
     /// The cluster id of [`LocalCluster`].

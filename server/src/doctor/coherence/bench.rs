@@ -11,14 +11,14 @@ use holdfast_proto::pb::doctor as pb;
 use holdfast_proto::pb::doctor::seen::Kind;
 use holdfast_proto::pb::doctor::step::Action;
 use holdfast_proto::types::{FileAttributes, FileKey, VolumeId};
+use holdfast_vfs::{
+    DirRef, Entry, FileKind, FileStat, IntentMark, Issuer, MountReport, Named, NewNode, OpenAccess,
+    RenameMode, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::vfs::{
-    DirRef, Entry, FileKind, FileStat, IntentMark, Issuer, MountReport, Named, NewNode, OpenAccess,
-    RenameMode, StorageLock, Vfs, VfsError, VfsFile, VfsResult,
-};
 
 /// Maximum number of descriptors that one side holds.
 const HELD_MAX: usize = 32;

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_proto::types::{FileAttributes, VolumeId};
+use holdfast_vfs::{
+    DirRef, FileKind, Issuer, Named, NewNode, OpenAccess, Vfs, VfsError, VfsResult,
+};
 
 use super::bench::folder_of;
 use crate::node::Node;
-use crate::vfs::{DirRef, FileKind, Issuer, Named, NewNode, OpenAccess, Vfs, VfsError, VfsResult};
 
 /// Age at which the folder of an interrupted examination is removed: ten minutes, in FileTime's
 /// units of 100 ns.
@@ -70,7 +72,7 @@ impl Trial {
         // Time by the storage's own clock.
         let own = entries.iter().find(|entry| entry.stat.key == self.folder.key);
         let now = own.map_or(0, |entry| entry.stat.times.write.0);
-        let stale = |entry: &&crate::vfs::Entry| {
+        let stale = |entry: &&holdfast_vfs::Entry| {
             entry.stat.kind == FileKind::Directory
                 && entry.stat.times.write.0.saturating_add(STALE) < now
         };

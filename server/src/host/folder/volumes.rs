@@ -8,9 +8,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use holdfast_proto::types::{Guid, VolumeId};
+use holdfast_vfs::local::VolumeMark;
 
 use super::write_whole;
-use crate::vfs::local::VolumeMark;
 
 /// How certain it is that a directory is the expected volume.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -188,8 +188,9 @@ fn read(note: &Path) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tempfile::TempDir;
+
+    use super::*;
 
     const OWN: Guid = Guid([1; 16]);
     const ID: VolumeId = VolumeId(1);

@@ -4,7 +4,6 @@
 //! it. A notification waits for the response that granted its lease. An operation that needs the
 //! break can wait until the notification was sent.
 
-use crate::node::request::submit::submit_until_decided;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +29,7 @@ use crate::framing::{Outgoing, OutgoingProtection, seal};
 use crate::limits;
 use crate::node::Node;
 use crate::node::connection::Connection;
+use crate::node::request::submit::submit_until_decided;
 use crate::node::session::{LocalOpen, Session};
 
 /// How long a notification waits for the response that grants its lease.
@@ -321,11 +321,11 @@ mod tests {
         AccessMask, CompletionFilter, CreateDisposition, Guid, LeaseState, OpenId, OplockLevel,
         ShareAccess, VolumeId,
     };
+    use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
     use crate::smb::testing;
     use crate::smb::testing::WireClient;
-    use crate::vfs::memory::MemoryVolume;
 
     #[tokio::test]
     async fn a_break_does_not_wait_for_the_response_of_a_closing_open() {

@@ -15,7 +15,6 @@ mod outside;
 mod seen;
 mod watch;
 
-use crate::vfs::foreign_names;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +26,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::info::notify::FileNotifyInformation;
 use holdfast_proto::types::{CompletionFilter, FileKey, OpenId, SessionId};
+use holdfast_vfs::foreign_names;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};

@@ -16,15 +16,15 @@ use holdfast_cluster::change::Change;
 use holdfast_cluster::command::Place;
 use holdfast_cluster::state::LeaseId;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, VolumeId};
+use holdfast_vfs::{
+    DirRef, FileKind, HostChange, HostChanged, OpenAccess, Vfs, VfsResult, VolumePath, WatchScope,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::echo_filter::{EchoFilter, LogAction};
 use crate::node::session::LocalOpen;
 use crate::node::{Node, places};
-use crate::vfs::{
-    DirRef, FileKind, HostChange, HostChanged, OpenAccess, Vfs, VfsResult, VolumePath, WatchScope,
-};
 
 /// How often the storage is asked for changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_proto::types::SessionId;
+use holdfast_vfs::VfsResult;
 use parking_lot::Mutex;
 
 use crate::node::Node;
@@ -16,7 +17,6 @@ use crate::node::opens::descriptors;
 use crate::node::opens::gate::Io;
 use crate::node::request::Failure;
 use crate::node::session::LocalOpen;
-use crate::vfs::VfsResult;
 
 /// A sync that takes longer counts as hung. Even writing back all of a machine's cached data takes
 /// less.

@@ -10,12 +10,12 @@ use holdfast_cluster::outcome::Duty;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_proto::types::OpenId;
+use holdfast_vfs::VfsError;
 use tracing::{debug, warn};
 
 use crate::node::opens::syncs;
 use crate::node::session::LocalOpen;
 use crate::node::{Node, change_notify, duties};
-use crate::vfs::VfsError;
 
 /// Files that are synced at the same time when a session ends.
 const SYNCS_MAX: usize = 16;

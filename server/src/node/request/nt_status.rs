@@ -4,8 +4,7 @@
 
 use holdfast_cluster::outcome::Refusal;
 use holdfast_proto::NtStatus;
-
-use crate::vfs::{NameRefusal, VfsError};
+use holdfast_vfs::{NameRefusal, VfsError};
 
 /// Status of a request whose command the cluster refused.
 pub fn of_refusal(refusal: Refusal) -> NtStatus {

@@ -6,11 +6,11 @@ use holdfast_cluster::outcome::Refusal;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{FileId, Response};
 use holdfast_proto::types::SessionId;
+use holdfast_vfs::VfsError;
 
 use crate::node::opens::gate::GateError;
 use crate::node::request::nt_status;
 use crate::ports::SubmitError;
-use crate::vfs::VfsError;
 
 /// Id that a response gives out. The response's header contains it, and later related requests of a
 /// compound refer to it.

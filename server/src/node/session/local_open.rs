@@ -13,13 +13,13 @@ use holdfast_cluster::state::State;
 use holdfast_proto::types::{
     AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, SessionId, ShareId,
 };
+use holdfast_vfs::unix_rights::security_of_share;
+use holdfast_vfs::{Entry, OpenAccess, VolumePath};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{ChannelGauges, HeldTimes};
 use crate::node::opens::descriptors::Descriptor;
-use crate::vfs::unix_rights::security_of_share;
-use crate::vfs::{Entry, OpenAccess, VolumePath};
 
 /// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
 #[derive(Debug)]

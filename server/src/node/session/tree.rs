@@ -5,9 +5,9 @@ use std::sync::Arc;
 use holdfast_cluster::command::{ShareEntry, ShareSettings};
 use holdfast_cluster::state::{ShareRecord, State};
 use holdfast_proto::types::{AccessMask, ShareId};
+use holdfast_vfs::{DirRef, Vfs};
 
 use crate::access::{self, Token};
-use crate::vfs::{DirRef, Vfs};
 
 /// A tree connect to a share of files. The share's settings are those of the moment at which
 /// the client connected.

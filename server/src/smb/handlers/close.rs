@@ -6,6 +6,7 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::close::{CloseFlags, CloseRequest, CloseResponse};
 use holdfast_proto::types::{CreateOptions, FileKey};
+use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
 use crate::node::active_work::WorkItem;
@@ -17,7 +18,6 @@ use crate::node::opens::{descriptors, syncs};
 use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
 use crate::node::session::{LocalOpen, SessionOpen};
 use crate::smb::handlers::audit;
-use crate::vfs::{FileStat, VfsError, VfsResult};
 
 /// Serves a CLOSE of a file or directory.
 pub async fn handle(

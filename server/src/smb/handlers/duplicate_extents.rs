@@ -9,6 +9,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{DuplicateExtents, FsctlPayload};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{AccessMask, FileAttributes};
+use holdfast_vfs::FileStat;
 
 use super::held_times;
 use super::ioctl::reply;
@@ -16,7 +17,6 @@ use crate::node::opens::gate::Io;
 use crate::node::opens::{descriptors, gated_io};
 use crate::node::request::{HandlerResult, RequestContext};
 use crate::node::session::LocalOpen;
-use crate::vfs::FileStat;
 
 pub(super) async fn handle(
     ctx: &RequestContext,

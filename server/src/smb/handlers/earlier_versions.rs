@@ -6,11 +6,11 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, SrvSnapshotArray};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::FileTime;
+use holdfast_vfs::{VfsError, VolumePath, foreign_names, is_stream};
 
 use super::ioctl::reply;
 use crate::node::request::{Failure, HandlerResult, RequestContext};
 use crate::node::session::LocalOpen;
-use crate::vfs::{VfsError, VolumePath, foreign_names, is_stream};
 
 /// Minimum size of the client's buffer.
 const ROOM_MIN: u32 = 16;

@@ -5,8 +5,7 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::{FileFullEaInformation, NEED_EA};
 use holdfast_proto::wire::Reader;
-
-use crate::vfs::{NameRefusal, name_rules};
+use holdfast_vfs::{NameRefusal, name_rules};
 
 /// Names and values. An empty value removes the attribute. One invalid entry makes the list
 /// invalid.

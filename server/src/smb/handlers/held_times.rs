@@ -3,8 +3,9 @@
 
 use std::future::Future;
 
+use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
+
 use crate::node::session::{HeldTimes, LocalOpen};
-use crate::vfs::{SetTimes, VfsFile, VfsResult};
 
 /// Changes a file, and then restores the times that the open holds.
 pub(super) async fn keep<T>(

@@ -17,6 +17,10 @@ use holdfast_proto::msg::query_directory::{
     QueryDirectoryFlags, QueryDirectoryRequest, QueryDirectoryResponse,
 };
 use holdfast_proto::types::AccessMask;
+use holdfast_vfs::short_names::short_name;
+use holdfast_vfs::{
+    Entry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size, foreign_names,
+};
 use tokio::time::Instant;
 
 use crate::access;
@@ -27,10 +31,6 @@ use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
 use crate::node::session::{LocalOpen, SearchState};
 use crate::smb::handlers::create::links;
 use crate::smb::handlers::wildcard;
-use crate::vfs::short_names::short_name;
-use crate::vfs::{
-    Entry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size, foreign_names,
-};
 
 /// Number of entries that are read from the storage at once, and the number if the client wants
 /// one.

@@ -9,13 +9,13 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ReparsePoint, ReparseTag};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{AccessMask, CompletionFilter};
+use holdfast_vfs::VfsFile;
 
 use super::ioctl::reply;
 use crate::node::opens::descriptors;
 use crate::node::opens::gate::Io;
 use crate::node::request::{Failure, HandlerResult, RequestContext};
 use crate::node::session::LocalOpen;
-use crate::vfs::VfsFile;
 
 /// Maximum size of a reparse point in bytes.
 const SIZE_MAX: usize = 16_384;

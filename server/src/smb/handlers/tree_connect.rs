@@ -8,6 +8,7 @@ use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType
 use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, Dialect, ShareId};
+use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
 use tracing::{error, info};
 
 use crate::framing::Misuse;
@@ -17,7 +18,6 @@ use crate::node::request::{Failure, Given, HandlerResult, Reply, SessionContext}
 use crate::node::session::{Tree, TreeConnect, audit_of, maximal_access};
 use crate::rpc::IPC_SHARE;
 use crate::smb::handlers::audit;
-use crate::vfs::{DirRef, Vfs, VfsError, VolumePath};
 
 /// The longest name of a share ([MS-FSCC] 2.1.6).
 const SHARE_NAME_MAX: usize = 80;

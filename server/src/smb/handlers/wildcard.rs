@@ -2,8 +2,7 @@
 //! Besides `*` and `?` there are the three wildcards of DOS.
 
 use holdfast_proto::types::fold_char;
-
-use crate::vfs::foreign_names::replacement_at_end;
+use holdfast_vfs::foreign_names::replacement_at_end;
 
 /// DOS_STAR: any number of characters. If it reaches the name's last dot, it ends with that.
 const DOS_STAR: char = '<';

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::write::{Channel, WriteFlags, WriteRequest, WriteResponse};
 use holdfast_proto::types::{AccessMask, CreateOptions, Dialect};
+use holdfast_vfs::VfsError;
 
 use super::held_times;
 use super::read::check_range;
@@ -17,7 +18,6 @@ use crate::node::opens::gate::Io;
 use crate::node::opens::{descriptors, gated_io, syncs};
 use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
 use crate::node::session::LocalOpen;
-use crate::vfs::VfsError;
 
 /// Offset that stands for the end of the file ([MS-FSA] 2.1.5.4).
 pub(super) const AT_END: u64 = u64::MAX;

@@ -14,6 +14,10 @@ use holdfast_proto::msg::{
     CreateRequest, EchoRequest, LogoffRequest, ReadRequest, TreeConnectRequest, WriteRequest,
 };
 use holdfast_proto::types::{AccessMask, Dialect, SessionId, ShareAccess, VolumeId};
+use holdfast_vfs::local::LocalVolume;
+use holdfast_vfs::unix_rights::{Account, UnixRights};
+use holdfast_vfs::{OpenAccess, Vfs, VolumePath};
+use tempfile::TempDir;
 
 use crate::auth::{HostUsers, NameServiceError, UnixIds};
 use crate::node::Node;
@@ -21,10 +25,6 @@ use crate::ports::Cluster;
 use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open, open_file};
-use crate::vfs::local::LocalVolume;
-use crate::vfs::unix_rights::{Account, UnixRights};
-use crate::vfs::{OpenAccess, Vfs, VolumePath};
-use tempfile::TempDir;
 
 pub(super) fn accept_unsigned(cluster: &LocalCluster, share: &str) {
     let settings = cluster.state().share_by_name(share).expect("a share").settings.clone();

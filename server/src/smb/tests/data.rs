@@ -16,12 +16,12 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, ShareAccess, VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
-use crate::vfs::Vfs;
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 
 #[tokio::test]
 async fn a_lock_conflict_is_reported_only_by_an_up_to_date_replica() {

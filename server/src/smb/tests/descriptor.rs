@@ -13,14 +13,14 @@ use holdfast_proto::info::file::FileDispositionInformation;
 use holdfast_proto::msg::{CloseRequest, FileId, ReadRequest, Request, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{FileTime, Incarnation, NodeId, VolumeId};
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
+use holdfast_vfs::{Issuer, Named, Vfs, VfsError, VolumePath};
 
 use crate::node::Node;
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{open, open_file};
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
-use crate::vfs::{Issuer, Named, Vfs, VfsError, VolumePath};
 
 /// A storage that counts how often files were opened for clients, and whose syncs can fail.
 #[derive(Default)]

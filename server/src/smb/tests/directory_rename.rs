@@ -15,6 +15,8 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, ShareAccess, VolumeId,
 };
+use holdfast_vfs::memory::MemoryVolume;
+use holdfast_vfs::{Named, RenameMode};
 
 use crate::node::{Node, places};
 use crate::ports::Vfs;
@@ -22,8 +24,6 @@ use crate::smb::testing::{self, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::stream::{read, write};
 use crate::smb::tests::{node, open, open_file};
-use crate::vfs::memory::MemoryVolume;
-use crate::vfs::{Named, RenameMode};
 
 async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {

@@ -25,14 +25,14 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, FileTime, Guid, LeaseState, OplockLevel,
     SessionId, ShareAccess, VolumeId,
 };
+use holdfast_vfs::VfsError;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 
 use crate::node::Node;
 use crate::ports::Vfs;
 use crate::smb::testing;
 use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
-use crate::vfs::VfsError;
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 
 fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRequest {
     CreateRequest {

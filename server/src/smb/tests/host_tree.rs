@@ -24,14 +24,14 @@ use holdfast_proto::msg::{
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileAttributes, ShareAccess, VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
+use tempfile::TempDir;
 
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::open;
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
-use tempfile::TempDir;
 
 /// Connects a client to a share. `follow_links` is set if the server follows links there.
 async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {

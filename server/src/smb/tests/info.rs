@@ -26,6 +26,8 @@ use holdfast_proto::types::{
     VolumeId,
 };
 use holdfast_proto::wire::{Reader, Writer};
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
+use holdfast_vfs::{Vfs, VfsError};
 
 use crate::ports::Cluster;
 use crate::smb::testing;
@@ -33,8 +35,6 @@ use crate::smb::testing::WireClient;
 use crate::smb::tests::rights::user;
 use crate::smb::tests::stream::{ioctl, write};
 use crate::smb::tests::{node, open, open_file};
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
-use crate::vfs::{Vfs, VfsError};
 
 pub(super) fn set(file_id: FileId, class: Class, buffer: impl Into<Bytes>) -> SetInfoRequest {
     SetInfoRequest {

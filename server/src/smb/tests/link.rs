@@ -21,14 +21,14 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId,
 };
 use holdfast_proto::wire::Reader;
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
 use crate::node::Node;
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{open, open_file};
-use crate::vfs::Vfs;
-use crate::vfs::memory::{MemoryVolume, StorageControl};
 
 fn node() -> (Arc<Node>, StorageControl) {
     let volume = MemoryVolume::new(VolumeId(1));

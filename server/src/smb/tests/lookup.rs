@@ -11,6 +11,8 @@ use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, ShareAccess, VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 use parking_lot::Mutex;
 
 use super::breaks::leased;
@@ -19,8 +21,6 @@ use super::info::{open_with, rename};
 use super::naming::names;
 use super::{open, open_file};
 use crate::smb::testing::{self, WireClient};
-use crate::vfs::Vfs;
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 
 /// A storage that counts its operations.
 #[derive(Default)]

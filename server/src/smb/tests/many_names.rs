@@ -12,13 +12,13 @@ use holdfast_proto::msg::create::{
 };
 use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, QueryDirectoryRequest, Response};
 use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid, ShareAccess, VolumeId};
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
+use tempfile::TempDir;
 
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::open;
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
-use tempfile::TempDir;
 
 const NAMES: usize = 100_000;
 /// Size of a response that one credit pays for.

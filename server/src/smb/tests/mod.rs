@@ -113,12 +113,12 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, Guid, OplockLevel,
     SessionId, ShareAccess, VolumeId,
 };
+use holdfast_vfs::memory::MemoryVolume;
 
 use crate::node::Node;
 use crate::ports::{Cluster, Vfs};
 use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
-use crate::vfs::memory::MemoryVolume;
 
 pub(super) fn node() -> (Arc<Node>, Arc<LocalCluster>) {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));

@@ -11,12 +11,12 @@ use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_proto::wire::Reader;
+use holdfast_vfs::short_names::short_name;
 
 use crate::node::Node;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::{node, open, open_file};
-use crate::vfs::short_names::short_name;
 
 const LONG: &str = "Annual report.docx";
 

@@ -12,14 +12,14 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, Request, Respon
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, FileTime, Guid, LeaseState, OplockLevel, ShareAccess, VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use tokio::time::timeout;
 
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::{node, open, open_file};
-use crate::vfs::Vfs;
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 
 /// A storage on which renames take some time.
 #[derive(Default)]

@@ -19,13 +19,13 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileTime, ShareAccess, VolumeId,
 };
 use holdfast_proto::wire::Reader;
+use holdfast_vfs::local::LocalVolume;
+use holdfast_vfs::{SnapshotPattern, Vfs};
+use tempfile::TempDir;
 
 use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::{open, open_file};
-use crate::vfs::local::LocalVolume;
-use crate::vfs::{SnapshotPattern, Vfs};
-use tempfile::TempDir;
 
 async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {

@@ -20,6 +20,7 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, Dialect, FileTime, Guid, SessionId, VolumeId,
 };
+use holdfast_vfs::memory::MemoryVolume;
 
 use crate::node::Node;
 use crate::ports::{Clock, Cluster, Random, Vfs};
@@ -27,7 +28,6 @@ use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
 use crate::tasks::reconciler::Reconciler;
-use crate::vfs::memory::MemoryVolume;
 
 fn put_user(cluster: &LocalCluster, name: &str, password: &str, disabled: bool) {
     let nt_hash = *NtHash::of_password(password).expose();

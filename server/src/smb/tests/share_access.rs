@@ -19,6 +19,8 @@ use holdfast_proto::types::security_descriptor::{Ace, Acl, AclField, SecurityDes
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, SessionId, ShareAccess, Sid, VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
 
 use crate::access::SHARE_READ;
 use crate::auth::user_sid;
@@ -26,8 +28,6 @@ use crate::node::Node;
 use crate::ports::Cluster;
 use crate::smb::testing::{self, LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
 
 fn add_user(cluster: &LocalCluster, name: &str) {
     let nt_hash = *NtHash::of_password(PASSWORD).expose();

@@ -26,6 +26,7 @@ use holdfast_proto::types::{
     AccessMask, CompletionFilter, CreateDisposition, CreateOptions, FileTime, OplockLevel,
     ShareAccess, VolumeId,
 };
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 use tokio::time::sleep;
 
 use crate::limits::INTERIM_AFTER;
@@ -35,7 +36,6 @@ use crate::smb::testing::{self, PASSWORD, USER, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::stream::write;
 use crate::smb::tests::{lock, open, open_file};
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 
 /// Storage without latency until a test has prepared its files.
 #[derive(Default)]

@@ -16,6 +16,8 @@ use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::query_info::InfoType;
 use holdfast_proto::msg::{CreateRequest, FileId, Response};
 use holdfast_proto::types::{AccessMask, CreateOptions, ShareAccess, VolumeId};
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
 use crate::smb::testing;
@@ -23,8 +25,6 @@ use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{query, set};
 use crate::smb::tests::stream::{ioctl, read, write};
 use crate::smb::tests::{lock, node, open, open_file};
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
 
 async fn open_for(client: &mut WireClient, name: &str, desired_access: AccessMask) -> FileId {
     let request = CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) };

@@ -15,6 +15,7 @@ use holdfast_proto::msg::{
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileId, FileKey, ShareAccess, VolumeId,
 };
+use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
 use crate::node::Node;
 use crate::ports::Vfs;
@@ -22,7 +23,6 @@ use crate::smb::testing;
 use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, open_with, query, set};
 use crate::smb::tests::{open, open_file};
-use crate::vfs::memory::{MemoryVolume, StorageControl};
 
 /// How a client ends the use of a file that it has written.
 #[derive(Clone, Copy, Debug)]

@@ -13,6 +13,8 @@ use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{CreateOptions, FileTime, NodeId, OplockLevel, VolumeId};
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
+use holdfast_vfs::{ProbeDepth, VfsError};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -23,8 +25,6 @@ use crate::smb::testing::{self, LocalCluster, WireClient};
 use crate::smb::tests::hung::persistent;
 use crate::smb::tests::stream::write;
 use crate::tasks::storage_monitor::{self, Comparison};
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
-use crate::vfs::{ProbeDepth, VfsError};
 
 const VOLUME: VolumeId = VolumeId(1);
 const OTHER: NodeId = NodeId(2);

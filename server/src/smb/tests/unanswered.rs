@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::Command;
+use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::LeaseId;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
@@ -22,8 +23,8 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Dialect, FileAttributes, FileTime, Guid,
     LeaseState, OplockLevel, SessionId, ShareAccess, VolumeId,
 };
-
-use holdfast_cluster::signal::Signal;
+use holdfast_vfs::VfsError;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use parking_lot::Mutex;
 
 use crate::node::Node;
@@ -32,8 +33,6 @@ use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::info::rename;
 use crate::tasks::reconciler::Reconciler;
-use crate::vfs::VfsError;
-use crate::vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 
 /// A storage that can run out of file descriptors, and on which operations of opens can fail.
 #[derive(Default)]

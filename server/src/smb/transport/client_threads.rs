@@ -10,10 +10,9 @@ use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use holdfast_vfs::local::{BLOCKING_THREADS_MAX, mark_connection_thread};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::warn;
-
-use crate::vfs::local::{BLOCKING_THREADS_MAX, mark_connection_thread};
 
 static THREADS: OnceLock<Vec<ClientThread>> = OnceLock::new();
 /// The threads for large transfers.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::MemoryVolume;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::smb::testing::{self, LocalCluster};
-use crate::vfs::Vfs;
-use crate::vfs::memory::MemoryVolume;
 
 const VOLUME: VolumeId = VolumeId(1);
 

@@ -9,6 +9,8 @@ use holdfast_cluster::members::Member;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
 use super::*;
@@ -20,8 +22,6 @@ use crate::host::fence::FenceLog;
 use crate::node::Node;
 use crate::node::faults::{FaultPort, FencedNode, NodeFault};
 use crate::smb::testing::{LocalCluster, WireClient, node};
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
 
 /// A node that leads and serves.
 struct Leader;

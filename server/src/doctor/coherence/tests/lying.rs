@@ -9,13 +9,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::types::{FileAttributes, FileKey, VolumeId};
-use parking_lot::Mutex;
-
-use crate::vfs::{
+use holdfast_vfs::{
     DirRef, Entry, FileKind, FileRef, FileStat, IntentMark, Issuer, Listing, Marked, Named,
     NewNode, OpenAccess, Overwrite, Removed, RenameMode, Renamed, Resolved, SetTimes, Staged,
     StorageLock, StreamInfo, Vfs, VfsError, VfsFile, VfsResult, VolumePath, VolumeStatistics,
 };
+use parking_lot::Mutex;
 
 /// The promise that the volume breaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

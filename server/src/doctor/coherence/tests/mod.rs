@@ -9,13 +9,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use holdfast_proto::pb::doctor::step::Action;
 use holdfast_proto::types::{FileAttributes, Incarnation, NodeId, VolumeId};
+use holdfast_vfs::memory::MemoryVolume;
+use holdfast_vfs::{FileKind, Issuer, NewNode, OpenAccess, Vfs};
 
 use super::bench::{Bench, folder_of};
 use super::*;
 use crate::doctor::finding::{Level, verdict};
 use crate::smb::testing;
-use crate::vfs::memory::MemoryVolume;
-use crate::vfs::{FileKind, Issuer, NewNode, OpenAccess, Vfs};
 use lying::{Lie, LyingVolume};
 
 const BY: Issuer = Issuer::node(NodeId(1), Incarnation(1));

@@ -12,11 +12,11 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{LeaseId, State};
 use holdfast_cluster::version::HOST_ACCESS;
 use holdfast_proto::types::{FileKey, LeaseState, VolumeId};
+use holdfast_vfs::{DirRef, Vfs, WatchScope};
 
 use super::{Purpose, directory_of, start_polling, start_watch};
 use crate::node::Node;
 use crate::node::session::{LocalOpen, Tree};
-use crate::vfs::{DirRef, Vfs, WatchScope};
 
 /// Number of leased directories whose paths are checked in one poll.
 const PATH_CHECKS_PER_POLL: usize = 64;

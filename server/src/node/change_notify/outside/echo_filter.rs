@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use holdfast_proto::types::FileKey;
+use holdfast_vfs::{HostChange, HostChanged};
 use tokio::time::Instant;
-
-use crate::vfs::{HostChange, HostChanged};
 
 /// How long a change waits for the log's report.
 const HOLD_TIME: Duration = Duration::from_millis(1500);

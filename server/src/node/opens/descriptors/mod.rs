@@ -18,12 +18,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use holdfast_cluster::command::OpenRef;
 use holdfast_proto::types::CompletionFilter;
+use holdfast_vfs::{VfsError, VfsFile, VfsResult};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tracing::warn;
 
 use crate::node::opens::gate::{Gate, Io};
-use crate::vfs::{VfsError, VfsFile, VfsResult};
 use budget::{After, Budget, Share, Way};
 pub use reach::{InUse, Unreached, enter, enter_after_break, enter_beside, keep, look};
 use unsynced::UnsyncedWrites;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::Place;
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_vfs::{FileStat, Issuer, OpenAccess, VfsError, VfsFile};
 
 use super::Lent;
 use crate::limits;
@@ -13,7 +14,6 @@ use crate::node::opens::gate::{Gate, GateError, Io, Permit};
 use crate::node::request::Failure;
 use crate::node::session::LocalOpen;
 use crate::node::{Node, places};
-use crate::vfs::{self, FileStat, Issuer, OpenAccess, VfsError, VfsFile};
 
 /// How often a file is looked up that is not at its place, before it counts as gone. It may have
 /// been moved and moved back during the first lookup.
@@ -225,7 +225,7 @@ impl<'a> Trail<'a> {
     }
 
     /// The place of the file in this node's replica. The file of a transient open is only sought where it was found.
-    fn place(&mut self) -> Result<vfs::FileRef, Unreached> {
+    fn place(&mut self) -> Result<holdfast_vfs::FileRef, Unreached> {
         if self.open.open.is_transient() {
             return Ok(places::of_file(&self.open.state.lock().place, self.open.file)?);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::vfs::VfsResult;
+use holdfast_vfs::VfsResult;
 
 /// Counts the writes of one open, and how many of them a finished sync has made stable.
 ///
@@ -44,9 +44,9 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures::FutureExt;
+    use holdfast_vfs::VfsError;
 
     use super::*;
-    use crate::vfs::VfsError;
 
     fn one_write() -> UnsyncedWrites {
         let writes = UnsyncedWrites::default();

@@ -12,6 +12,9 @@ use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{
     CreateAction, CreateDisposition, CreateOptions, FileAttributes, FileKey,
 };
+use holdfast_vfs::{
+    DirRef, FileKind, IntentMark, NewFile, NewNode, OpenAccess, Overwrite, Resolved, VfsError,
+};
 use tracing::warn;
 
 use super::open_existing::{Found, terms_for};
@@ -28,9 +31,6 @@ use crate::node::request::submit::{Settled, settle};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::{duties, places};
 use crate::smb::handlers::extended_attributes;
-use crate::vfs::{
-    DirRef, FileKind, IntentMark, NewFile, NewNode, OpenAccess, Overwrite, Resolved, VfsError,
-};
 
 /// The storage step of a CREATE.
 enum Step<'a> {

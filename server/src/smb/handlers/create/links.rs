@@ -8,12 +8,12 @@
 
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
-
-use crate::node::session::{LocalOpen, Tree};
-use crate::vfs::{
+use holdfast_vfs::{
     Entry, FileKind, FileStat, Issuer, LinkTarget, Resolved, VfsError, VfsResult, VolumePath,
     foreign_names,
 };
+
+use crate::node::session::{LocalOpen, Tree};
 
 /// Maximum number of links on one path, including those that other links lead to. Linux has the
 /// same limit.

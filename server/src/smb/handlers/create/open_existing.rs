@@ -7,6 +7,7 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{State, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
 use holdfast_proto::types::LeaseState;
+use holdfast_vfs::{Entry, FileKind, FileStat};
 
 use super::open_path::{Attempt, refuse_unless_stale};
 use super::plan::OpenPlan;
@@ -16,7 +17,6 @@ use crate::node::change_notify::directory_leases;
 use crate::node::peers::open_owner::BoundOpen;
 use crate::node::request::submit::Settled;
 use crate::node::request::{Failure, OpenUse, RequestContext};
-use crate::vfs::{Entry, FileKind, FileStat};
 
 /// The file that was found under the name.
 pub(super) struct Found {

@@ -12,6 +12,8 @@ use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileAttributes, FileKey, ShareAccess,
 };
+use holdfast_vfs::unix_rights::security_of_share;
+use holdfast_vfs::{Entry, FileKind, FileStat, OpenAccess, Resolved, VfsError};
 
 use super::links::{self, AtTheEnd};
 use super::open_existing::{self, Found, ObservedEntry};
@@ -21,8 +23,6 @@ use super::{create_or_overwrite, stream, symlink};
 use crate::node::request::{Failure, HandlerResult, OpenUse, RequestContext};
 use crate::node::session::Tree;
 use crate::node::{duties, places};
-use crate::vfs::unix_rights::security_of_share;
-use crate::vfs::{Entry, FileKind, FileStat, OpenAccess, Resolved, VfsError};
 
 /// How often a name that keeps changing is looked up.
 const LOOKS_MAX: usize = 16;

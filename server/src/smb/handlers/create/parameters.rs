@@ -4,9 +4,9 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::ImpersonationLevel;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, FileAttributes};
+use holdfast_vfs::KEPT_ATTRIBUTES;
 
 use super::name::NameEnding;
-use crate::vfs::KEPT_ATTRIBUTES;
 
 /// Options that are refused because they have no meaning. Other unknown ones are ignored, as
 /// clients expect.

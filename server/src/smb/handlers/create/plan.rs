@@ -15,12 +15,12 @@ use holdfast_proto::types::{
     AccessMask, ClientGuid, CreateDisposition, CreateGuid, CreateOptions, Dialect, FileId,
     LeaseState, OplockLevel, SessionId, Sid,
 };
+use holdfast_vfs::{KEPT_ATTRIBUTES, is_stream};
 
 use super::name::{NameEnding, ParsedName};
 use super::rights::Granted;
 use super::{app_instance, name, parameters, privileges};
 use crate::node::session::Tree;
-use crate::vfs::{KEPT_ATTRIBUTES, is_stream};
 
 /// Timeout of a durable open whose request leaves it to the server, in milliseconds.
 const DURABLE_DEFAULT_MILLIS: u64 = 60_000;

@@ -8,10 +8,10 @@ use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::parse_token;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, FileTime, OplockLevel};
+use holdfast_vfs::{VfsError, VolumePath};
 
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::Tree;
-use crate::vfs::{VfsError, VolumePath};
 
 /// Maximum access to a previous version.
 const LOOKING: AccessMask =

@@ -5,6 +5,7 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
+use holdfast_vfs::may_mean;
 
 use super::open_path::Attempt;
 use super::plan::ReconnectPlan;
@@ -12,7 +13,6 @@ use super::register_open;
 use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
 use crate::node::request::submit::{Settled, settle};
 use crate::node::request::{HandlerResult, RequestContext};
-use crate::vfs::may_mean;
 
 /// How often an open may change its owner before the client has to try again later.
 const HANDS_MAX: usize = 16;

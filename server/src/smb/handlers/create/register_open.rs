@@ -10,6 +10,7 @@ use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState};
+use holdfast_vfs::{Entry, VfsError, VfsFile};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tracing::{debug, warn};
@@ -29,7 +30,6 @@ use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::{ChannelGauges, LocalOpen, OpenState, SearchState, SessionOpen};
 use crate::ports::PeerRequest;
-use crate::vfs::{Entry, VfsError, VfsFile};
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may ask for it again.

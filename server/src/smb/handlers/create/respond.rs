@@ -9,6 +9,7 @@ use holdfast_proto::msg::create::{
     QueryMaximalAccess,
 };
 use holdfast_proto::types::{AccessMask, FileId, LeaseState, OplockLevel};
+use holdfast_vfs::{FileKind, FileStat, VfsError};
 
 use super::plan::{Answers, DurableAnswer};
 use super::rights::{self, Rights};
@@ -19,7 +20,6 @@ use crate::node::opens::gate::Io;
 use crate::node::request::{Given, Reply, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::query_info::serial_number;
-use crate::vfs::{FileKind, FileStat, VfsError};
 
 /// Data about the file for the response.
 pub(super) struct Told {

@@ -4,6 +4,8 @@
 use holdfast_cluster::command::{Durability, OpenTerms};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateDisposition, CreateOptions, ShareAccess};
+use holdfast_vfs::unix_rights::security_of_share;
+use holdfast_vfs::{DirRef, FileStat, KeptSecurity, OpenAccess, Resolved, VfsError};
 
 use super::create_or_overwrite;
 use super::open_path::{
@@ -12,8 +14,6 @@ use super::open_path::{
 use super::plan::OpenPlan;
 use super::rights::{self, Rights};
 use crate::node::request::{Failure, RequestContext};
-use crate::vfs::unix_rights::security_of_share;
-use crate::vfs::{DirRef, FileStat, KeptSecurity, OpenAccess, Resolved, VfsError};
 
 /// The file that has the stream, or is to have it.
 struct Owner {

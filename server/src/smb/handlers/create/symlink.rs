@@ -28,9 +28,9 @@ fn behind(path: &str, at: usize) -> u16 {
 mod tests {
     use bytes::Bytes;
     use holdfast_proto::fsctl::ReparseTag;
+    use holdfast_vfs::link_to;
 
     use super::*;
-    use crate::vfs::link_to;
 
     /// The example of 2.2.2.2.1.1.
     #[test]

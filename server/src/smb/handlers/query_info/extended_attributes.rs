@@ -1,16 +1,16 @@
 //! FileFullEaInformation ([MS-SMB2] 3.3.5.20.1, [MS-FSA] 2.1.5.12.12): returns all attributes of a
 //! file over several requests, those from an index on, or those with given names.
 
-use crate::smb::handlers::query_info::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::{EaEntry, FileFullEaInformation, FileGetEaInformation};
 use holdfast_proto::msg::query_info::{QueryInfoFlags, QueryInfoRequest};
 use holdfast_proto::wire::{Reader, Writer};
+use holdfast_vfs::VfsFile;
 
 use super::Answer;
 use crate::node::request::Failure;
-use crate::vfs::VfsFile;
+use crate::smb::handlers::query_info::LocalOpen;
 
 pub(super) async fn answer(
     open: &LocalOpen,

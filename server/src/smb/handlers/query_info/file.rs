@@ -1,21 +1,21 @@
 //! Information about a file, by information class.
 
-use crate::vfs::foreign_names;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::*;
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
 use holdfast_proto::types::{AccessMask, Dialect};
+use holdfast_vfs::foreign_names;
+use holdfast_vfs::short_names::short_name;
+use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
 use super::{Answer, extended_attributes, fit, serial_number};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::create::links;
 use crate::smb::handlers::set_info::open_mode;
-use crate::vfs::short_names::short_name;
-use crate::vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
-/// True if the file's [`Entry`](crate::vfs::Entry) has all that the request asks for.
+/// True if the file's [`Entry`](holdfast_vfs::Entry) has all that the request asks for.
 pub fn is_answered_by_entry(request: &QueryInfoRequest) -> bool {
     request.info_type == InfoType::FILE
         && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)

@@ -5,13 +5,13 @@ use holdfast_proto::info::FileSystemInformationClass as Class;
 use holdfast_proto::info::filesystem::*;
 use holdfast_proto::msg::query_info::QueryInfoRequest;
 use holdfast_proto::types::{FileTime, Guid, VolumeId};
+use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
 use super::{Answer, fit};
 use crate::node::places;
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::object_id;
-use crate::vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
 const LOGICAL_SECTOR: u32 = 512;
 /// The kernel writes whole pages back, whatever the disk's own sectors are, so a power cut can

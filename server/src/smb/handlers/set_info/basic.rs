@@ -3,13 +3,13 @@
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileBasicInformation;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes, FileTime};
+use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 use super::need;
 use crate::node::opens::descriptors;
 use crate::node::opens::gate::Io;
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
-use crate::vfs::{SetTimes, VfsFile, VfsResult};
 
 pub(super) async fn set(
     ctx: &RequestContext,

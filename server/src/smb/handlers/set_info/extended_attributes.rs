@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_proto::types::{AccessMask, CompletionFilter};
+use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
 use crate::node::opens::descriptors;
@@ -10,7 +11,6 @@ use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::extended_attributes::Attributes;
 use crate::smb::handlers::{extended_attributes, held_times};
-use crate::vfs::{VfsFile, VfsResult};
 
 pub(super) async fn set(
     ctx: &RequestContext,

@@ -14,6 +14,8 @@ use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileLinkInformation, FileRenameInformation};
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, FileTime};
+use holdfast_vfs::name_rules::NAMELESS;
+use holdfast_vfs::{FileKind, SetTimes, VfsError};
 use tracing::debug;
 
 use super::need;
@@ -27,8 +29,6 @@ use crate::node::{duties, places};
 use crate::smb::handlers::create::open_path::check_share_addition;
 use crate::smb::handlers::create::rights::Rights;
 use crate::smb::handlers::create::{links, name};
-use crate::vfs::name_rules::NAMELESS;
-use crate::vfs::{self, FileKind, SetTimes, VfsError};
 
 /// State machine version from which on a file may have several names.
 const LINKS_SINCE: u32 = 4;
@@ -139,7 +139,7 @@ fn target(open: &LocalOpen, name: &str) -> Result<Target, NtStatus> {
     let components = name::components(name.strip_prefix('\\').unwrap_or(name))?;
     match components.last() {
         None => Err(NtStatus::INVALID_PARAMETER),
-        Some(last) if vfs::is_stream(last) => Err(NtStatus::OBJECT_NAME_INVALID),
+        Some(last) if holdfast_vfs::is_stream(last) => Err(NtStatus::OBJECT_NAME_INVALID),
         Some(_) => Ok(Target::Path(components)),
     }
 }

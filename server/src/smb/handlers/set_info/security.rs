@@ -5,6 +5,7 @@ use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::set_info::SetInfoRequest;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes};
+use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
 use crate::access::{self, ForeignOwner};
@@ -14,7 +15,6 @@ use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::create::rights;
 use crate::smb::handlers::held_times;
-use crate::vfs::{VfsFile, VfsResult};
 
 /// The supported parts of a security descriptor.
 const KEPT: SecurityInformation = SecurityInformation(

@@ -4,10 +4,10 @@
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileNameInformation;
 use holdfast_proto::types::{AccessMask, CreateOptions};
+use holdfast_vfs::short_names::is_short;
 
 use crate::node::request::RequestContext;
 use crate::node::session::LocalOpen;
-use crate::vfs::short_names::is_short;
 
 /// The status with which the request is refused. The checks are in the order of the specification.
 pub(super) fn refusal(

@@ -6,6 +6,7 @@ use holdfast_proto::info::file::{
     FileAllocationInformation, FileEndOfFileInformation, FileValidDataLengthInformation,
 };
 use holdfast_proto::types::{AccessMask, FileAttributes};
+use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
 use crate::node::opens::gate::Io;
@@ -13,7 +14,6 @@ use crate::node::opens::{descriptors, gated_io};
 use crate::node::request::{Failure, RequestContext};
 use crate::node::session::LocalOpen;
 use crate::smb::handlers::held_times;
-use crate::vfs::{VfsFile, VfsResult};
 
 #[derive(Clone, Copy)]
 enum Size {

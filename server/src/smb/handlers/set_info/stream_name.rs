@@ -2,9 +2,9 @@
 //! those of a CREATE with the same name. Pure.
 
 use holdfast_proto::NtStatus;
+use holdfast_vfs::name_rules::MAX_NAME_UNITS;
 
 use crate::smb::handlers::create::name::{DATA_TYPE, INDEX_TYPE};
-use crate::vfs::name_rules::MAX_NAME_UNITS;
 
 /// Checks `:name` or `:name:type`. `directory`: the open is a directory itself, not one of its named
 /// streams. Names that do not begin with a colon are paths, and pass.

@@ -17,14 +17,14 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, Guid, LeaseState, OplockLevel, ShareAccess,
     VolumeId,
 };
+use holdfast_vfs::Vfs;
+use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::smb::testing::{self, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::open;
-use crate::vfs::Vfs;
-use crate::vfs::local::LocalVolume;
 
 const DIRECTORY_LEASE: Guid = Guid([1; 16]);
 /// Ends a test whose break never comes.

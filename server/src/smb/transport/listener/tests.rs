@@ -10,6 +10,7 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, CreateOptions, FileAttributes, Guid, OplockLevel, ShareAccess,
     VolumeId,
 };
+use holdfast_vfs::memory::MemoryVolume;
 use rustix::net::sockopt;
 use tokio::io::AsyncReadExt;
 use tokio::task::JoinHandle;
@@ -21,7 +22,6 @@ use crate::node::service;
 use crate::ports::Cluster;
 use crate::smb::testing;
 use crate::smb::testing::{LocalCluster, WireClient};
-use crate::vfs::memory::MemoryVolume;
 
 const SOON: Duration = Duration::from_secs(5);
 

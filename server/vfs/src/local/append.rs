@@ -1,0 +1,53 @@
+//! Appending to files.
+//!
+//! A lock on the file keeps appending writers apart, on whichever descriptor or node. The lock ends
+//! with the process that holds it.
+
+use std::io::IoSlice;
+use std::os::fd::BorrowedFd;
+
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::ReadWriteFlags;
+
+use super::errno::on;
+use super::open_fd::lock;
+use super::volume::retry;
+use crate::{VfsError, VfsResult};
+
+/// Appends if the file ends at `offset`, and returns the offset of the data. `appending` is the
+/// mutex of the same descriptor.
+pub(super) fn run(
+    file: BorrowedFd<'_>,
+    appending: &Mutex<()>,
+    offset: u64,
+    data: &[u8],
+) -> VfsResult<u64> {
+    // The file's lock belongs to the descriptor. The mutex keeps the descriptor's own users apart.
+    let _one = appending.lock();
+    lock(file)?;
+    let appended = match rustix::fs::fstat(file) {
+        Ok(stat) if stat.st_size as u64 == offset => write_at_end(file, offset, data),
+        Ok(_) => Err(VfsError::EndMoved),
+        Err(errno) => Err(on("stat")(errno)),
+    };
+    flock(file, FlockOperation::Unlock).map_err(on("unlock a file"))?;
+    appended
+}
+
+/// Appends to the current end. Plain writes take no lock, so the end may have moved since it was checked.
+/// The kernel determines it again as it writes, so that data written a moment before is not overwritten.
+fn write_at_end(file: BorrowedFd<'_>, offset: u64, data: &[u8]) -> VfsResult<u64> {
+    if data.is_empty() {
+        return Ok(offset);
+    }
+    // The descriptor's own position, which nothing else uses, shows where the data ended.
+    let (data, own_position) = ([IoSlice::new(data)], u64::MAX);
+    let append = || rustix::io::pwritev2(file, &data, own_position, ReadWriteFlags::APPEND);
+    let written = retry(append).map_err(on("append"))?;
+    if written < data[0].len() {
+        return Err(VfsError::NoSpace);
+    }
+    let end = rustix::fs::tell(file).map_err(on("append"))?;
+    Ok(end - written as u64)
+}

@@ -1,0 +1,180 @@
+//! What was read from the extended attributes of files, for as long as the files do not change.
+//!
+//! File systems advance the change time (ctime) of a file whenever its attributes, its mode or its owner change.
+//! Many advance their clocks in steps of some milliseconds. A value is then cached only if the file had not changed for a
+//! while when it was read: any later change has another time. Since Linux 6.13, local file systems give a change another
+//! time if somebody has looked at the last one (multigrain timestamps). Values are then cached at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_proto::types::FileTime;
+use parking_lot::Mutex;
+use rustix::fs::{Statx, XattrFlags};
+
+use super::metadata::now;
+use super::target::Target;
+use super::volume::last_change;
+use crate::VfsResult;
+
+/// The most files whose values are cached, in each of two generations.
+const FILES_MAX: usize = 1 << 14;
+/// Longer than the steps in which file systems advance their clocks, in units of 100 ns.
+const TICK: u64 = 100 * 10_000;
+
+/// Device and inode number.
+type Inode = (u32, u32, u64);
+
+/// A value for each file that was used lately.
+#[derive(Debug)]
+pub(super) struct AttributeCache<T> {
+    generations: Mutex<Generations<T>>,
+    /// Result of [`tells_changes_apart`].
+    tells_changes_apart: bool,
+}
+
+/// Values that were used lately, and those that were used before. The latter are dropped when there are too many.
+#[derive(Debug)]
+struct Generations<T> {
+    new: BTreeMap<Inode, Cached<T>>,
+    old: BTreeMap<Inode, Cached<T>>,
+}
+
+#[derive(Clone, Debug)]
+struct Cached<T> {
+    changed: FileTime,
+    value: T,
+}
+
+impl<T: Clone> AttributeCache<T> {
+    pub(super) fn new(tells_changes_apart: bool) -> AttributeCache<T> {
+        let generations = Mutex::new(Generations { new: BTreeMap::new(), old: BTreeMap::new() });
+        AttributeCache { generations, tells_changes_apart }
+    }
+
+    /// The value of the file whose stat data is `statx`, if it is cached.
+    pub(super) fn get(&self, statx: &Statx) -> Option<T> {
+        let mut generations = self.generations.lock();
+        let inode = inode(statx);
+        let is_new = generations.new.contains_key(&inode);
+        let cached = match is_new {
+            true => generations.new.get(&inode)?.clone(),
+            false => generations.old.remove(&inode)?,
+        };
+        if cached.changed != last_change(statx) {
+            generations.new.remove(&inode);
+            return None;
+        }
+        let value = cached.value.clone();
+        if !is_new {
+            generations.insert(inode, cached);
+        }
+        Some(value)
+    }
+
+    /// The value of a file, which `read` reads from its attributes if it is not cached. `statx` must be older than that.
+    pub(super) fn get_or_read(
+        &self,
+        statx: &Statx,
+        read: impl FnOnce() -> VfsResult<T>,
+    ) -> VfsResult<T> {
+        if let Some(value) = self.get(statx) {
+            return Ok(value);
+        }
+        let value = read()?;
+        let changed = last_change(statx);
+        if self.tells_changes_apart || changed.0.saturating_add(TICK) < now().0 {
+            self.generations.lock().insert(inode(statx), Cached { changed, value: value.clone() });
+        }
+        Ok(value)
+    }
+}
+
+impl<T> Generations<T> {
+    fn insert(&mut self, inode: Inode, cached: Cached<T>) {
+        if self.new.len() >= FILES_MAX {
+            self.old = std::mem::take(&mut self.new);
+        }
+        self.new.insert(inode, cached);
+    }
+}
+
+/// Changes an attribute of `target` many times within one step of the clock. True if each change has a time of its own.
+pub(super) fn tells_changes_apart(target: &Target<'_>, attribute: &str) -> bool {
+    const CHANGES: u8 = 32;
+    let mut seen = BTreeSet::new();
+    (0..CHANGES).all(|number| {
+        let changed = target.set_attribute(attribute, &[number], XattrFlags::empty());
+        changed.is_ok() && target.statx().is_ok_and(|statx| seen.insert(last_change(&statx)))
+    })
+}
+
+fn inode(statx: &Statx) -> Inode {
+    (statx.stx_dev_major, statx.stx_dev_minor, statx.stx_ino)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::os::fd::AsFd;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::super::target::Target;
+    use super::super::tests::Scratch;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_value_is_cached_until_the_file_changes() {
+        let scratch = Scratch::new();
+        let file = File::create(scratch.path().join("a")).unwrap();
+        let target = Target::Open(file.as_fd());
+        let cache = AttributeCache::new(false);
+        let read = |value: u8| cache.get_or_read(&target.statx().unwrap(), || Ok(value)).unwrap();
+        assert_eq!((read(1), read(2)), (1, 2), "the file has just changed");
+        let begun = Instant::now();
+        while read(3) != read(4) {
+            assert!(begun.elapsed() < Duration::from_secs(30), "the value is never cached");
+            sleep(Duration::from_millis(20)).await;
+        }
+        let changed = |attribute: &str| {
+            target.set_attribute(attribute, b"1", rustix::fs::XattrFlags::empty()).unwrap();
+        };
+        changed("user.a");
+        assert_eq!((read(5), read(6)), (5, 6));
+    }
+
+    #[test]
+    fn values_are_cached_at_once_if_each_change_has_its_own_time() {
+        let scratch = Scratch::new();
+        let file = File::create(scratch.path().join("a")).unwrap();
+        let target = Target::Open(file.as_fd());
+        if !tells_changes_apart(&target, "user.a") {
+            // The kernel or the file system is older.
+            return;
+        }
+        let cache = AttributeCache::new(true);
+        for number in 0..1000_u32 {
+            target.set_attribute("user.a", &number.to_le_bytes(), XattrFlags::empty()).unwrap();
+            let read = || cache.get_or_read(&target.statx().unwrap(), || Ok(number));
+            assert_eq!(read(), Ok(number));
+            assert_eq!(cache.get(&target.statx().unwrap()), Some(number));
+        }
+    }
+
+    #[test]
+    fn values_that_are_used_stay_longest() {
+        let scratch = Scratch::new();
+        let mut statx = Target::Open(File::open(scratch.path()).unwrap().as_fd()).statx().unwrap();
+        statx.stx_ctime.tv_sec -= 1;
+        let cache = AttributeCache::new(false);
+        for number in 0..3 * FILES_MAX as u64 {
+            statx.stx_ino = number;
+            assert_eq!(cache.get_or_read(&statx, || Ok(number)), Ok(number));
+            statx.stx_ino = 0;
+            assert_eq!(cache.get(&statx), Some(0));
+        }
+        statx.stx_ino = 1;
+        assert_eq!(cache.get(&statx), None);
+    }
+}

@@ -1,0 +1,41 @@
+//! Conversion of the operating system's errors to those of the storage.
+
+use rustix::io::Errno;
+
+use super::mount;
+use crate::{NameRefusal, VfsError};
+
+/// Converts an error by its general meaning. Callers that know a more specific one handle it before.
+pub(super) fn refusal(operation: &'static str, errno: Errno) -> VfsError {
+    mount::note_error(errno);
+    match errno {
+        // NFS: another host has removed the file.
+        Errno::NOENT | Errno::STALE => VfsError::NotFound,
+        Errno::EXIST => VfsError::AlreadyExists,
+        Errno::NOTDIR => VfsError::NotADirectory,
+        Errno::ISDIR => VfsError::IsADirectory,
+        Errno::NOTEMPTY => VfsError::DirectoryNotEmpty,
+        // Programs handle a full disk; a file that the storage cannot keep is one to them.
+        Errno::NOSPC | Errno::FBIG => VfsError::NoSpace,
+        Errno::DQUOT => VfsError::QuotaExceeded,
+        Errno::ROFS => VfsError::ReadOnly,
+        Errno::ACCESS | Errno::PERM => VfsError::AccessDenied,
+        Errno::MFILE | Errno::NFILE => VfsError::TooManyOpenFiles,
+        Errno::OVERFLOW => VfsError::TooLarge,
+        Errno::NAMETOOLONG => VfsError::InvalidName(NameRefusal::TooLong),
+        Errno::XDEV => VfsError::LeavesVolume,
+        Errno::BUSY | Errno::TXTBSY => VfsError::Busy,
+        Errno::OPNOTSUPP | Errno::NOSYS => VfsError::NotSupported,
+        Errno::NODATA => VfsError::NoSuchAttribute,
+        // A file system on the network has given a request up, which its server may have carried out.
+        Errno::TIMEDOUT | Errno::HOSTDOWN | Errno::HOSTUNREACH | Errno::NOTCONN => {
+            VfsError::Unavailable
+        }
+        other => VfsError::Io { operation, reason: other.to_string() },
+    }
+}
+
+/// For `map_err`: converts an error and adds the name of the operation.
+pub(super) fn on(operation: &'static str) -> impl Fn(Errno) -> VfsError {
+    move |errno| refusal(operation, errno)
+}

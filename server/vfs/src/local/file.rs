@@ -1,0 +1,505 @@
+//! An open file or directory.
+//!
+//! On a local file system, reads are tried without blocking first, which succeeds if the page cache has the data. What is
+//! stored with the file is read at once if the file system keeps it in memory. Everything else runs on the blocking pool.
+//! The descriptor is closed after the last operation on it has ended ([`super::closing`]).
+
+use std::any::Any;
+use std::ops::Range;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_proto::fsctl::ReparsePoint;
+use holdfast_proto::types::{FileAttributes, FileKey};
+use parking_lot::Mutex;
+use rustix::fs::Statx;
+
+use super::append;
+use super::copying;
+use super::errno::on;
+use super::in_memory;
+use super::metadata;
+use super::open_fd::{OpenFd, reopen};
+use super::reparse;
+use super::security;
+use super::sparse;
+use super::sync_group::{Lost, SyncGroup, sync_failed};
+use super::target::Target;
+use super::volume::{StatFields, Volume, kind_of};
+use super::walk;
+use crate::unix_rights::UnixRights;
+use crate::{
+    Entry, FileKind, FileRef, FileStat, KEPT_ATTRIBUTES, Listing, NameFilter, OpenAccess,
+    Overwrite, SetTimes, StreamInfo, VfsError, VfsFile, VfsResult, zeros,
+};
+
+/// The longest read that is tried without blocking: copying it takes some tens of microseconds.
+const INLINE_READ: usize = 1 << 20;
+
+/// An open file or directory as the rest of the server uses it.
+#[derive(Clone, Debug)]
+pub(super) struct LocalFile(Arc<OpenFd>);
+
+/// Opens the object at `place` for data or metadata.
+pub(super) fn open(
+    volume: &Arc<Volume>,
+    place: &FileRef,
+    access: OpenAccess,
+) -> VfsResult<LocalFile> {
+    let (handle, statx) = volume.open_handle_with(place, StatFields::Identity)?;
+    let kind = match kind_of(&statx) {
+        Some(FileKind::Directory) if access.write => return Err(VfsError::IsADirectory),
+        Some(kind) => kind,
+        None => return Err(VfsError::NotAFile),
+    };
+    if !in_memory::is_attempting() {
+        volume.close_queues.wait_for_room(&statx);
+    }
+    let fd = match kind {
+        // Links and devices can only be named. Opening a pipe would wait for a process that writes to it.
+        kind if kind.is_only_named() => handle,
+        _ => reopen(handle.as_fd(), kind, access.write).map_err(on("open"))?,
+    };
+    if kind == FileKind::File {
+        volume.avoid_stale_data(fd.as_fd(), &statx).map_err(on("open"))?;
+    }
+    Ok(LocalFile::new(volume, fd, &statx, place.key, kind, access.write))
+}
+
+impl LocalFile {
+    /// Takes over the open descriptor `fd`.
+    pub(super) fn adopt(
+        volume: &Arc<Volume>,
+        fd: OwnedFd,
+        key: FileKey,
+        kind: FileKind,
+        writable: bool,
+    ) -> VfsResult<LocalFile> {
+        let statx = volume.statx_after_lookup(&Target::Open(fd.as_fd()), StatFields::Identity)?;
+        Ok(LocalFile::new(volume, fd, &statx, key, kind, writable))
+    }
+
+    fn new(
+        volume: &Arc<Volume>,
+        fd: OwnedFd,
+        statx: &Statx,
+        key: FileKey,
+        kind: FileKind,
+        writable: bool,
+    ) -> LocalFile {
+        LocalFile(Arc::new(OpenFd {
+            volume: Arc::clone(volume),
+            is_local: volume.is_local(fd.as_fd(), statx),
+            was_changed: AtomicBool::new(false),
+            fd: volume.close_queues.adopt(fd, statx),
+            key,
+            kind,
+            writable,
+            tells_at_once: OnceLock::new(),
+            data_syncs: SyncGroup::default(),
+            full_syncs: SyncGroup::default(),
+            lost: Lost::new(),
+            appending: Mutex::default(),
+            window: Mutex::default(),
+        }))
+    }
+
+    /// The descriptor.
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+        self.0.fd()
+    }
+
+    /// Sets the size. `owner` decides whether the data is sparse: this file, or the one of which it
+    /// holds a stream.
+    pub(super) async fn resize(&self, owner: &LocalFile, len: u64) -> VfsResult<()> {
+        self.must_be_writable()?;
+        end_of(len, 0)?;
+        let owner = owner.clone();
+        let resize = move |opened: &OpenFd| {
+            opened.volume.release_allocation_if_truncated(&opened.target(), len)?;
+            sparse::resize(opened.fd(), owner.fd(), len)
+        };
+        self.change(resize).await.map(|_| ())
+    }
+
+    /// Runs `work` on the blocking pool; the descriptor stays open until it has ended.
+    async fn run<T, F>(&self, work: F) -> VfsResult<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
+    {
+        let opened = Arc::clone(&self.0);
+        self.0.volume.pool.run(move || work(&opened)).await
+    }
+
+    /// Runs `work`, which only reads what is stored with the file: at once if that is in memory.
+    async fn look<T, F>(&self, work: F) -> VfsResult<T>
+    where
+        T: Send + 'static,
+        F: Fn(&OpenFd) -> VfsResult<T> + Send + 'static,
+    {
+        let opened = &self.0;
+        let is_in_memory = opened.is_local
+            && *opened.tells_at_once.get_or_init(|| opened.volume.tells_at_once(opened.fd()));
+        if is_in_memory && let Some(result) = in_memory::attempt(|| work(opened)) {
+            return result;
+        }
+        self.run(work).await
+    }
+
+    /// Runs `work`, which takes the file's lock and then changes its data, on the blocking pool.
+    async fn run_locking<T, F>(&self, work: F) -> VfsResult<T>
+    where
+        T: Send + 'static,
+        F: Fn(&OpenFd) -> VfsResult<T> + Send + Sync + 'static,
+    {
+        self.0.was_changed.store(true, Ordering::Relaxed);
+        let opened = Arc::clone(&self.0);
+        self.0.volume.pool.run_locking(move || work(&opened)).await
+    }
+
+    /// Runs a sync on the blocking pool.
+    async fn run_sync(&self, work: fn(&OpenFd) -> VfsResult<()>) -> VfsResult<()> {
+        let opened = Arc::clone(&self.0);
+        self.0.volume.pool.sync(move || work(&opened)).await
+    }
+
+    /// Runs `work`, which changes the file's data, on the blocking pool. Then sets the ARCHIVE
+    /// attribute, and returns true if it was not set before.
+    async fn change<T, F>(&self, work: F) -> VfsResult<(T, bool)>
+    where
+        T: Send + 'static,
+        F: FnOnce(&OpenFd) -> VfsResult<T> + Send + 'static,
+    {
+        self.0.was_changed.store(true, Ordering::Relaxed);
+        self.run(move |opened| {
+            let done = work(opened)?;
+            Ok((done, opened.volume.mark_to_archive(&opened.target())?))
+        })
+        .await
+    }
+
+    /// Makes a change of data stable if `stable` is true. If the change has set the ARCHIVE
+    /// attribute, that becomes stable, too.
+    async fn sync_change(&self, stable: bool, marked: bool) -> VfsResult<()> {
+        match (stable, marked) {
+            (false, _) => Ok(()),
+            (true, false) => self.sync_data().await,
+            (true, true) => self.sync().await,
+        }
+    }
+
+    fn must_be(&self, kind: FileKind) -> VfsResult<()> {
+        match (kind, self.0.kind) {
+            (FileKind::File, FileKind::Directory) => Err(VfsError::IsADirectory),
+            (FileKind::Directory, FileKind::File) => Err(VfsError::NotADirectory),
+            (_, kind) if kind.is_only_named() => Err(VfsError::NotAFile),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails for links and devices, because nothing can be stored with them.
+    fn must_keep_things(&self) -> VfsResult<()> {
+        match self.0.kind.is_only_named() {
+            true => Err(VfsError::NotSupported),
+            false => Ok(()),
+        }
+    }
+
+    fn must_be_writable(&self) -> VfsResult<()> {
+        self.must_be(FileKind::File)?;
+        if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
+    }
+
+    async fn sync_data(&self) -> VfsResult<()> {
+        let work = |opened: &OpenFd| rustix::fs::fdatasync(&opened.fd).map_err(sync_failed);
+        self.0.data_syncs.sync(&self.0.lost, || self.run_sync(work)).await
+    }
+}
+
+/// The offset after `len` bytes. Fails if files cannot be that large.
+pub(super) fn end_of(offset: u64, len: usize) -> VfsResult<u64> {
+    let end = offset.checked_add(len as u64).filter(|end| i64::try_from(*end).is_ok());
+    end.ok_or(VfsError::TooLarge)
+}
+
+#[async_trait]
+impl VfsFile for LocalFile {
+    fn key(&self) -> FileKey {
+        self.0.key
+    }
+
+    fn kind(&self) -> FileKind {
+        self.0.kind
+    }
+
+    async fn read_at(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
+        self.must_be(FileKind::File)?;
+        let len = len as usize;
+        end_of(offset, len)?;
+        if len == 0 {
+            return Ok(Bytes::new());
+        }
+        let cached = (len <= INLINE_READ).then(|| self.0.read_cached(offset, len));
+        match cached.flatten() {
+            Some(answer) => answer,
+            None => self.run(move |opened| opened.read_blocking(offset, len)).await,
+        }
+    }
+
+    async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
+        self.must_be_writable()?;
+        end_of(offset, data.len())?;
+        let mut marked = false;
+        if !data.is_empty() {
+            marked = self.change(move |opened| opened.write(offset, &data)).await?.1;
+        }
+        self.sync_change(stable, marked).await
+    }
+
+    async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
+        self.must_be_writable()?;
+        end_of(offset, data.len())?;
+        let (at, marked) = self
+            .run_locking(move |opened| {
+                let at = append::run(opened.fd(), &opened.appending, offset, &data)?;
+                Ok((at, opened.volume.mark_to_archive(&opened.target())?))
+            })
+            .await?;
+        self.sync_change(stable, marked).await?;
+        Ok(at)
+    }
+
+    async fn copy_from(
+        &self,
+        source: &dyn VfsFile,
+        from: u64,
+        to: u64,
+        len: u64,
+    ) -> VfsResult<bool> {
+        self.must_be_writable()?;
+        let source = source.opened().and_then(|opened| opened.downcast::<OpenFd>().ok());
+        let Some(source) = source else { return Ok(false) };
+        let copy = move |opened: &OpenFd| copying::run(source.fd(), from, opened.fd(), to, len);
+        self.change(copy).await.map(|(copied, _)| copied)
+    }
+
+    fn opened(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        Some(Arc::clone(&self.0) as _)
+    }
+
+    async fn sync(&self) -> VfsResult<()> {
+        if self.0.kind.is_only_named() {
+            // A link or device has no data to make stable.
+            return Ok(());
+        }
+        let work = |opened: &OpenFd| rustix::fs::fsync(&opened.fd).map_err(sync_failed);
+        self.0.full_syncs.sync(&self.0.lost, || self.run_sync(work)).await
+    }
+
+    async fn set_len(&self, len: u64) -> VfsResult<()> {
+        self.resize(self, len).await
+    }
+
+    async fn allocate(&self, size: u64) -> VfsResult<()> {
+        self.must_be_writable()?;
+        end_of(size, 0)?;
+        let allocate = move |opened: &OpenFd| {
+            opened.allocate(size)?;
+            opened.volume.store_allocation(&opened.target(), size)
+        };
+        self.change(allocate).await.map(|_| ())
+    }
+
+    async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
+        self.must_be(FileKind::File)?;
+        self.run(move |opened| sparse::set(&opened.volume, opened.fd(), sparse)).await
+    }
+
+    async fn zero(&self, range: Range<u64>) -> VfsResult<()> {
+        self.must_be_writable()?;
+        let asked = range.clone();
+        match self.change(move |opened| sparse::zero(opened.fd(), asked)).await {
+            Err(VfsError::NotSupported) => zeros::write(self, range).await,
+            done => done.map(|_| ()),
+        }
+    }
+
+    async fn allocated_ranges(
+        &self,
+        range: Range<u64>,
+        limit: usize,
+    ) -> VfsResult<Vec<Range<u64>>> {
+        self.must_be(FileKind::File)?;
+        self.run(move |opened| sparse::allocated(opened.fd(), range, limit)).await
+    }
+
+    async fn overwrite(&self, what: &Overwrite) -> VfsResult<()> {
+        self.must_be_writable()?;
+        let stable = what.stable;
+        let what = what.clone();
+        self.run_locking(move |opened| opened.volume.overwrite(opened.fd(), &what)).await?;
+        if stable { self.sync().await } else { Ok(()) }
+    }
+
+    async fn stat(&self) -> VfsResult<FileStat> {
+        self.look(|opened| {
+            opened.volume.stat(&opened.target(), opened.key)?.ok_or(VfsError::NotAFile)
+        })
+        .await
+    }
+
+    async fn set_times(&self, times: SetTimes) -> VfsResult<()> {
+        self.run(move |opened| {
+            let times = opened.volume.storable_times(opened.fd(), times)?;
+            match opened.kind {
+                kind if kind.is_only_named() => metadata::set_link_times(opened.fd(), times),
+                _ => opened.volume.set_times(opened.fd(), times),
+            }
+        })
+        .await
+    }
+
+    async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()> {
+        if self.0.kind.is_only_named() && !attributes.intersects(KEPT_ATTRIBUTES) {
+            // A link or device has no attributes. Clients clear them to be sure that it can be removed.
+            return Ok(());
+        }
+        self.must_keep_things()?;
+        self.run(move |opened| {
+            opened.volume.keep_dos(&opened.target(), Some(attributes), None, None)
+        })
+        .await
+    }
+
+    async fn security(&self) -> VfsResult<Option<Bytes>> {
+        if self.0.kind == FileKind::Symlink {
+            return Ok(None);
+        }
+        self.look(|opened| {
+            let statx = opened.target().statx().map_err(on("statx"))?;
+            let security = opened.volume.security_of(&opened.target(), &statx)?;
+            Ok(Some(security.descriptor))
+        })
+        .await
+    }
+
+    async fn unix_rights(&self) -> VfsResult<Option<UnixRights>> {
+        self.look(|opened| security::unix_rights_in_force(&opened.target())).await
+    }
+
+    async fn set_security(&self, descriptor: Bytes) -> VfsResult<()> {
+        self.must_keep_things()?;
+        self.run(move |opened| {
+            security::keep_security(&opened.target(), &descriptor)?;
+            opened.volume.keep_dos(&opened.target(), None, None, None)
+        })
+        .await
+    }
+
+    async fn reparse_point(&self) -> VfsResult<Option<ReparsePoint>> {
+        self.look(|opened| match reparse::reparse_point(&opened.target(), opened.kind)? {
+            // The link is a reparse point, but its target is not disclosed to clients.
+            None if opened.kind == FileKind::Symlink => Err(VfsError::AccessDenied),
+            point => Ok(point),
+        })
+        .await
+    }
+
+    async fn set_reparse_point(&self, point: Option<ReparsePoint>) -> VfsResult<()> {
+        self.must_keep_things()?;
+        self.run(move |opened| opened.volume.keep_reparse_point(&opened.target(), point.as_ref()))
+            .await
+    }
+
+    async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>> {
+        self.look(|opened| {
+            let target = opened.target();
+            if !opened.is_local {
+                // No cache can tell that there are none.
+                return metadata::extended(&target);
+            }
+            let statx = target.statx().map_err(on("statx"))?;
+            match opened.volume.room_of_extended(&target, &statx)? {
+                0 => Ok(Vec::new()),
+                _ => metadata::extended(&target),
+            }
+        })
+        .await
+    }
+
+    async fn extended_attribute(&self, name: &str) -> VfsResult<Bytes> {
+        let name = name.to_owned();
+        self.look(move |opened| metadata::one_extended(&opened.target(), &name)).await
+    }
+
+    async fn set_extended_attribute(&self, name: &str, value: Bytes) -> VfsResult<()> {
+        self.must_keep_things()?;
+        let name = name.to_owned();
+        self.run(move |opened| {
+            metadata::set_extended(&opened.target(), &name, &value)?;
+            opened.volume.keep_dos(&opened.target(), None, None, None)
+        })
+        .await
+    }
+
+    async fn streams(&self) -> VfsResult<Vec<StreamInfo>> {
+        if self.0.kind.is_only_named() {
+            return Ok(Vec::new());
+        }
+        self.run(|opened| {
+            let own = (opened.kind == FileKind::File).then(|| opened.own_data()).transpose()?;
+            let named = opened.volume.streams_of(opened.fd())?;
+            Ok(own.into_iter().chain(named).collect())
+        })
+        .await
+    }
+
+    async fn list(&self, after: Option<&str>, limit: usize) -> VfsResult<Listing> {
+        self.list_filtered(after, limit, &NameFilter::default()).await
+    }
+
+    async fn list_filtered(
+        &self,
+        after: Option<&str>,
+        limit: usize,
+        filter: &NameFilter,
+    ) -> VfsResult<Listing> {
+        self.must_be(FileKind::Directory)?;
+        let after = after.map(str::to_owned);
+        let filter = filter.clone();
+        self.run(move |opened| {
+            let mut window = opened.window.lock();
+            window.set_filter(filter);
+            opened.volume.list(opened.fd(), opened.key, &mut window, after.as_deref(), limit)
+        })
+        .await
+    }
+
+    async fn find(&self, name: &str) -> VfsResult<Option<Entry>> {
+        self.must_be(FileKind::Directory)?;
+        let name = name.to_owned();
+        self.run(move |opened| opened.volume.find_entry(opened.fd(), opened.key, &name)).await
+    }
+
+    async fn entries_security(
+        &self,
+        names: Vec<String>,
+    ) -> VfsResult<Vec<VfsResult<Option<Bytes>>>> {
+        self.must_be(FileKind::Directory)?;
+        let look = |opened: &OpenFd, name: &String| opened.volume.entry_security(opened.fd(), name);
+        self.run(move |opened| Ok(names.iter().map(|name| look(opened, name)).collect())).await
+    }
+
+    async fn is_empty(&self) -> VfsResult<bool> {
+        self.must_be(FileKind::Directory)?;
+        self.run(|opened| {
+            opened.volume.close_queues.wait_for_closes(opened.fd())?;
+            walk::is_empty(opened.fd())
+        })
+        .await
+    }
+}

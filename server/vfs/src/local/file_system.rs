@@ -1,0 +1,246 @@
+//! The id of the file system that contains a file. All nodes compute the same id, before and after a restart.
+//!
+//! Other file systems may be mounted below a volume, and the numbers of their inodes are not
+//! distinct from the volume's. Most file systems report a permanent id (`statfs`). Others report
+//! only a device number that is valid until the next start (XFS, FAT), or nothing (NFS). Their id
+//! is computed from the source of the mount: the UUID on a disk, or the address of an export.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{AtFlags, FileType, OFlags, Statx, StatxFlags, makedev};
+use rustix::io::Errno;
+
+use super::errno::on;
+use super::profile::Profile;
+use super::target::Target;
+use super::volume::Volume;
+use crate::mount_table::mount_of;
+use crate::{MountReport, SetTimes, VfsResult, VolumePath, VolumeStatistics};
+
+const MOUNTS: &str = "/proc/self/mountinfo";
+const UUIDS: &str = "/dev/disk/by-uuid";
+
+/// The file systems that this process has mounted, as far as their ids were needed.
+static MOUNTED: Mutex<Mounted> =
+    Mutex::new(Mounted { table: None, ids: BTreeMap::new(), types: BTreeMap::new() });
+
+struct Mounted {
+    /// Held open, because polling it shows whether something was mounted or unmounted.
+    table: Option<File>,
+    /// Ids of file systems by device number.
+    ids: BTreeMap<u64, u64>,
+    /// Types of FUSE file systems by device number.
+    types: BTreeMap<u64, Option<String>>,
+}
+
+/// The permanent id that the file system of `target` reports, if it has one. `statx` is the
+/// target's stat data. Each subvolume of btrfs has an id of its own.
+pub(super) fn told_id(target: &Target<'_>, statx: &Statx) -> Result<Option<u64>, Errno> {
+    let is_dir = FileType::from_raw_mode(statx.stx_mode.into()).is_dir();
+    let told = target.file_system(is_dir)?;
+    Ok(Some(told).filter(|told| !is_device_number(*told, device(statx))))
+}
+
+/// Id of the file system that contains the target: the one that it reports, or one computed from
+/// the source of its mount.
+pub(super) fn id_of(target: &Target<'_>, statx: &Statx) -> Result<u64, Errno> {
+    if let Some(told) = told_id(target, statx)? {
+        return Ok(told);
+    }
+    let device = device(statx);
+    let mut mounted = MOUNTED.lock();
+    mounted.forget_if_changed()?;
+    if let Some(id) = mounted.ids.get(&device) {
+        return Ok(*id);
+    }
+    let id = source_of(device)?.map_or(device, |source| hash(&source));
+    mounted.ids.insert(device, id);
+    Ok(id)
+}
+
+fn device(statx: &Statx) -> u64 {
+    makedev(statx.stx_dev_major, statx.stx_dev_minor)
+}
+
+/// True for values of file systems that have no id of their own. The kernel puts the device number into either half.
+fn is_device_number(told: u64, device: u64) -> bool {
+    told == 0 || told == device || told.rotate_left(32) == device
+}
+
+impl Mounted {
+    fn forget_if_changed(&mut self) -> Result<(), Errno> {
+        let table = match self.table.take() {
+            Some(table) => table,
+            None => File::open(MOUNTS)
+                .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?,
+        };
+        let mut asked = [PollFd::new(&table, PollFlags::PRI)];
+        let now = Timespec { tv_sec: 0, tv_nsec: 0 };
+        if poll(&mut asked, Some(&now))? > 0 && asked[0].revents().contains(PollFlags::PRI) {
+            self.ids.clear();
+            self.types.clear();
+        }
+        self.table = Some(table);
+        Ok(())
+    }
+}
+
+fn read_table() -> Result<String, Errno> {
+    let table = std::fs::read(MOUNTS);
+    let table = table.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+    // The name of any mount point may be in another encoding.
+    Ok(String::from_utf8_lossy(&table).into_owned())
+}
+
+/// The source from which a device is mounted.
+fn source_of(device: u64) -> Result<Option<String>, Errno> {
+    let table = read_table()?;
+    let Some(source) = table.lines().find_map(|line| source_in(line, device)) else {
+        return Ok(None);
+    };
+    Ok(Some(uuid_of(device).unwrap_or_else(|| source.to_owned())))
+}
+
+/// The type and the source in a line of the mount table, if the line is about this device.
+fn source_in(line: &str, device: u64) -> Option<&str> {
+    let number = line.split(' ').nth(2)?;
+    let (major, minor) = number.split_once(':')?;
+    let is_it = makedev(major.parse().ok()?, minor.parse().ok()?) == device;
+    // Optional fields end with a dash; then come the kind, the source and the options.
+    let (_, behind) = line.split_once(" - ").filter(|_| is_it)?;
+    Some(behind.rsplit_once(' ').map_or(behind, |(source, _)| source))
+}
+
+/// The UUID of the disk's file system, if the host knows it.
+fn uuid_of(device: u64) -> Option<String> {
+    let known = std::fs::read_dir(Path::new(UUIDS)).ok()?;
+    let found = known.flatten().find(|entry| {
+        // The link leads to the device itself.
+        std::fs::metadata(entry.path()).is_ok_and(|device_file| device_file.rdev() == device)
+    })?;
+    found.file_name().into_string().ok()
+}
+
+/// FNV-1a hash: equal on every node, whatever its version.
+fn hash(text: &str) -> u64 {
+    text.bytes().fold(0xCBF2_9CE4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
+    })
+}
+
+/// The profile of the file system that contains an object, whose stat data is `statx`.
+pub(super) fn profile_of(object: BorrowedFd<'_>, statx: &Statx) -> Result<Profile, Errno> {
+    Profile::detect(object, || {
+        let device = device(statx);
+        let mut mounted = MOUNTED.lock();
+        mounted.forget_if_changed()?;
+        if let Some(known) = mounted.types.get(&device) {
+            return Ok(known.clone());
+        }
+        let table = read_table()?;
+        let source = table.lines().find_map(|line| source_in(line, device));
+        let mount_type = source.and_then(|source| source.split(' ').next()).map(str::to_owned);
+        mounted.types.insert(device, mount_type.clone());
+        Ok(mount_type)
+    })
+}
+
+impl Volume {
+    /// The profile that applies to an object. Another file system than the volume's may be mounted there.
+    pub(super) fn profile_of(
+        &self,
+        object: BorrowedFd<'_>,
+        statx: &Statx,
+    ) -> Result<Profile, Errno> {
+        if self.subvolume.has(statx) { Ok(self.profile) } else { profile_of(object, statx) }
+    }
+
+    /// Calls [`Profile::avoid_stale_data`] for a regular file that was just opened.
+    pub(super) fn avoid_stale_data(
+        &self,
+        opened: BorrowedFd<'_>,
+        statx: &Statx,
+    ) -> Result<(), Errno> {
+        self.profile_of(opened, statx)?.avoid_stale_data(opened)
+    }
+
+    /// The nearest times that the file system of an object can store.
+    pub(super) fn storable_times(
+        &self,
+        object: BorrowedFd<'_>,
+        times: SetTimes,
+    ) -> VfsResult<SetTimes> {
+        let clamp = |profile: Profile| SetTimes {
+            access: times.access.map(|time| profile.clamp_time(time)),
+            write: times.write.map(|time| profile.clamp_time(time)),
+            ..times
+        };
+        // CephFS has the narrowest range. Ordinary times need no call to the storage.
+        if clamp(Profile::CephFuse) == times {
+            return Ok(times);
+        }
+        let statx = Target::Handle(object).statx().map_err(on("statx"))?;
+        Ok(clamp(self.profile_of(object, &statx).map_err(on("statfs"))?))
+    }
+
+    /// Compares the mount of the volume's root with what its profile needs.
+    pub(super) fn inspect_mount(&self) -> VfsResult<MountReport> {
+        const FAILED: &str = "read the mount table";
+        let root = rustix::fs::readlink(Target::Open(self.root()).own_path(), Vec::new());
+        let root = root.map_err(on(FAILED))?;
+        let table = read_table().map_err(on(FAILED))?;
+        let mount = mount_of(&table, Path::new(&*root.to_string_lossy()));
+        Ok(self.profile.inspect(mount.as_ref()))
+    }
+
+    /// True if the stat data of an open file is in memory. On a file system that is mounted below
+    /// the volume, reading it may mean waiting for another host.
+    pub(super) fn tells_at_once(&self, opened: BorrowedFd<'_>) -> bool {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let known = || rustix::fs::statx(opened, c"", flags, StatxFlags::empty());
+        self.stats_at_once && known().is_ok_and(|statx| self.subvolume.has(&statx))
+    }
+
+    /// Sizes of the file system that contains the object at `path`.
+    pub(super) fn statistics(&self, path: &VolumePath) -> VfsResult<VolumeStatistics> {
+        const FAILED: &str = "statvfs";
+        let handle = self.open_path(path, OFlags::PATH | OFlags::NOFOLLOW).map_err(on(FAILED))?;
+        let stat = rustix::fs::fstatvfs(handle).map_err(on(FAILED))?;
+        Ok(VolumeStatistics {
+            total: stat.f_blocks.saturating_mul(stat.f_frsize),
+            free: stat.f_bfree.saturating_mul(stat.f_frsize),
+            available: stat.f_bavail.saturating_mul(stat.f_frsize),
+            block_size: u32::try_from(stat.f_frsize).unwrap_or(4096),
+            name_max: u32::try_from(stat.f_namemax).unwrap_or(u32::MAX),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_system_without_an_id_is_identified_by_its_mount_source() {
+        let disk = "36 35 8:17 / /srv/photos rw,noatime shared:1 - xfs /dev/sdb1 rw,attr2";
+        let export = "40 35 0:52 /a /srv/a rw - nfs4 files:/export rw,vers=4.2";
+        assert_eq!(source_in(disk, makedev(8, 17)), Some("xfs /dev/sdb1"));
+        assert_eq!(source_in(export, makedev(0, 52)), Some("nfs4 files:/export"));
+        assert_eq!(source_in(export, makedev(8, 17)), None);
+    }
+
+    #[test]
+    fn device_numbers_are_not_file_system_ids() {
+        let device = makedev(8, 17);
+        assert!(is_device_number(0, device));
+        assert!(is_device_number(device, device));
+        assert!(is_device_number(device << 32, device));
+        assert!(!is_device_number(0x1234_5678_9abc_def0, device));
+    }
+}

@@ -1,0 +1,319 @@
+//! The 128-bit id of a file. No other file of the volume ever gets the same id, and renames do not change it.
+//!
+//! If the file system reports birth times, the id consists of inode and birth time. Otherwise the
+//! inode is followed by 64 random bits, which are stored with the file. They are bound to the
+//! inode, so that a copy of the file gets an id of its own.
+//!
+//! CephFS never uses an inode number again, which its own NFS file handles rely on, too. The number alone is the id there.
+//! An id without a stored part takes no request. Birth times do not identify files on CephFS: ceph-fuse reports none, and
+//! with the kernel's client the id of a new file was not stable, probably because it is created asynchronously.
+//!
+//! The choice is made once for a volume and recorded in its mark
+//! ([`VolumeMark`](super::VolumeMark)). Updates of kernels and file systems change what is
+//! reported. Nodes that used different ids for a file would not see each other's locks.
+//!
+//! A btrfs subvolume has inodes of its own. In a snapshot, inodes and birth times are those of the
+//! original. The inodes of other subvolumes than the root's therefore include the difference between
+//! the two subvolumes. The same applies to other file systems that are mounted below the volume.
+
+use std::os::fd::AsFd;
+
+use rustix::fs::{FileType, Mode, OFlags, Statx, StatxFlags, XattrFlags};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+use super::file_system;
+use super::profile::Profile;
+use super::refusal::VolumeRefusal;
+use super::target::Target;
+use super::volume::beneath;
+
+/// Attribute with the ids of files without a birth time: version, inode, random bits.
+pub(super) const ID_ATTRIBUTE: &str = "user.holdfast.id";
+const ID_VERSION: u8 = 1;
+
+/// Set in the ids of all files in snapshots, and in no others. Snapshots have inodes with the
+/// numbers and birth times of the originals. No birth time is large enough to set this bit.
+pub(super) const OF_THE_PAST: u128 = 1 << 63;
+
+/// How the files of a volume are identified.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Identity {
+    /// By inode and birth time.
+    #[serde(rename = "birth time")]
+    BirthTime,
+    /// By inode and an id that is stored with the file.
+    #[serde(rename = "attribute")]
+    Kept,
+    /// By inode alone. Only for objects on CephFS: see [`Identity::on`].
+    #[serde(rename = "inode")]
+    Inode,
+}
+
+impl Identity {
+    /// Fails if the storage cannot identify the files of a volume as before.
+    pub(super) fn must_be_kept_to(self, tells_birth_times: bool) -> Result<(), VolumeRefusal> {
+        match self {
+            Identity::BirthTime if !tells_birth_times => Err(VolumeRefusal::NoBirthTime),
+            _ => Ok(()),
+        }
+    }
+
+    /// The method for the objects of one file system. A volume may have been copied from CephFS to other storage, or have
+    /// other storage mounted below it.
+    pub(super) fn on(self, profile: Profile) -> Identity {
+        match self {
+            Identity::Inode if !profile.is_cephfs() => Identity::Kept,
+            identity => identity,
+        }
+    }
+
+    /// The id of `target`, whose stat data is `statx`.
+    pub(super) fn file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
+        let low = match self {
+            Identity::BirthTime => birth_nanos(statx),
+            Identity::Inode => 0,
+            Identity::Kept if is_link(statx) => 0,
+            Identity::Kept => kept_id(target, statx.stx_ino)?,
+        };
+        Ok(u128::from(statx.stx_ino) << 64 | u128::from(low))
+    }
+
+    /// Like [`Identity::file_id`] for a file or directory that was just created, with one call instead of three.
+    pub(super) fn assign_file_id(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
+        if self != Identity::Kept {
+            return self.file_id(target, statx);
+        }
+        let id = random_id()?;
+        match target.set_attribute(ID_ATTRIBUTE, &encode(statx.stx_ino, id), XattrFlags::CREATE) {
+            Ok(()) => Ok(u128::from(statx.stx_ino) << 64 | u128::from(id)),
+            // Another node may have seen an object that was created in place.
+            Err(Errno::EXIST | Errno::ROFS | Errno::ACCESS | Errno::PERM) => {
+                self.file_id(target, statx)
+            }
+            Err(errno) => Err(errno),
+        }
+    }
+}
+
+/// The subvolume that contains a volume's root.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Subvolume {
+    /// Device number of the subvolume. The kernel assigns another one at each mount.
+    device: (u32, u32),
+    /// Id of the file system, which on btrfs depends on the subvolume; 0 if none is reported.
+    id: u64,
+}
+
+impl Subvolume {
+    /// The subvolume of the root, whose stat data is `statx`.
+    pub(super) fn of(root: &Target<'_>, statx: &Statx) -> Result<Subvolume, Errno> {
+        Ok(Subvolume { device: device(statx), id: file_system::told_id(root, statx)?.unwrap_or(0) })
+    }
+
+    /// True if an object with this stat data lies in this subvolume.
+    pub(super) fn has(self, statx: &Statx) -> bool {
+        device(statx) == self.device
+    }
+
+    /// Value that is XORed to the id of an object outside this subvolume, in the half with the
+    /// inode; 0 for objects inside. Two subvolumes of one btrfs differ only in the upper 32 bits.
+    /// Other file systems that are mounted below the volume may differ in all bits.
+    pub(super) fn difference(self, target: &Target<'_>, statx: &Statx) -> Result<u128, Errno> {
+        if self.has(statx) {
+            return Ok(0);
+        }
+        Ok(u128::from(file_system::id_of(target, statx)? ^ self.id) << 64)
+    }
+}
+
+fn device(statx: &Statx) -> (u32, u32) {
+    (statx.stx_dev_major, statx.stx_dev_minor)
+}
+
+/// True if the file system reports the birth time of the file.
+pub(super) fn has_birth_time(statx: &Statx) -> bool {
+    statx.stx_mask & StatxFlags::BTIME.bits() != 0
+}
+
+/// True for symbolic links. They cannot have attributes of users, and nothing is ever opened through one.
+fn is_link(statx: &Statx) -> bool {
+    FileType::from_raw_mode(statx.stx_mode.into()).is_symlink()
+}
+
+/// Every id that an object has by either method. No id is created.
+pub(super) fn known_ids(target: &Target<'_>, statx: &Statx) -> Result<Vec<u128>, Errno> {
+    let kept = target.attribute(ID_ATTRIBUTE)?.and_then(|kept| decode(&kept));
+    let kept = kept.filter(|(bound_to, _)| *bound_to == statx.stx_ino).map(|(_, id)| id);
+    let born = has_birth_time(statx).then(|| birth_nanos(statx));
+    let inode = u128::from(statx.stx_ino) << 64;
+    Ok(kept.into_iter().chain(born).map(|low| inode | u128::from(low)).collect())
+}
+
+fn birth_nanos(statx: &Statx) -> u64 {
+    let at = statx.stx_btime;
+    (at.tv_sec as u64).wrapping_mul(1_000_000_000).wrapping_add(u64::from(at.tv_nsec))
+}
+
+/// True if an id is stored with the object, and was created for this inode.
+pub(super) fn has_kept_id(target: &Target<'_>, inode: u64) -> Result<bool, Errno> {
+    let kept = target.attribute(ID_ATTRIBUTE)?;
+    Ok(kept.and_then(|kept| decode(&kept)).is_some_and(|(bound_to, _)| bound_to == inode))
+}
+
+/// The random half of the id, which is created at the first call. 0 if the name of the target denotes another file by now.
+fn kept_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
+    let Target::Child(dir, name) = target else { return read_or_create_id(target, inode) };
+    let kept = match target.attribute(ID_ATTRIBUTE) {
+        Err(Errno::ACCESS | Errno::PERM) => return Ok(0),
+        kept => kept?,
+    };
+    if let Some((bound_to, id)) = kept.and_then(|kept| decode(&kept))
+        && bound_to == inode
+    {
+        return Ok(id);
+    }
+    // An id must not be given to a file that has taken the name since: it would replace the file's own.
+    let handle = beneath(*dir, name, OFlags::PATH | OFlags::NOFOLLOW, Mode::empty())?;
+    let target = Target::Handle(handle.as_fd());
+    if target.statx()?.stx_ino == inode { read_or_create_id(&target, inode) } else { Ok(0) }
+}
+
+/// Reads the random half of an id, or creates it. If two nodes create it at once, the first attribute wins, and the other
+/// node reads it.
+fn read_or_create_id(target: &Target<'_>, inode: u64) -> Result<u64, Errno> {
+    let mut flags = XattrFlags::CREATE;
+    loop {
+        let kept = match target.attribute(ID_ATTRIBUTE) {
+            Err(Errno::ACCESS | Errno::PERM) => return Ok(0),
+            kept => kept?,
+        };
+        if let Some(kept) = kept {
+            match decode(&kept) {
+                Some((bound_to, id)) if bound_to == inode => return Ok(id),
+                // A copy from another file, or bytes that Holdfast did not write: this file gets its own id.
+                _ => flags = XattrFlags::empty(),
+            }
+        }
+        match target.set_attribute(ID_ATTRIBUTE, &encode(inode, random_id()?), flags) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            // A file that cannot be changed cannot be removed either, so that no other file gets its inode.
+            Err(Errno::ROFS | Errno::ACCESS | Errno::PERM) => return Ok(0),
+            Err(errno) => return Err(errno),
+        }
+    }
+}
+
+fn random_id() -> Result<u64, Errno> {
+    Ok(getrandom::u64().map_err(|_| Errno::IO)? & !(OF_THE_PAST as u64))
+}
+
+fn encode(inode: u64, id: u64) -> Vec<u8> {
+    let mut bytes = vec![ID_VERSION];
+    bytes.extend_from_slice(&inode.to_le_bytes());
+    bytes.extend_from_slice(&id.to_le_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<(u64, u64)> {
+    let (version, rest) = bytes.split_first()?;
+    let (inode, id) = rest.split_at_checked(8)?;
+    let word = |part: &[u8]| part.try_into().ok().map(u64::from_le_bytes);
+    (*version == ID_VERSION).then_some(())?;
+    Some((word(inode)?, word(id)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_file_id_stays_with_its_file_and_copies_get_another() {
+        let scratch = crate::local::tests::Scratch::new();
+        let file = std::fs::File::create(scratch.path().join("a")).unwrap();
+        let target = Target::Open(file.as_fd());
+        let id =
+            |target: &Target<'_>| Identity::Kept.file_id(target, &target.statx().unwrap()).unwrap();
+        let first = id(&target);
+        assert_eq!(id(&target), first);
+        assert_ne!(first as u64, 0);
+        let root = std::fs::File::open(scratch.path()).unwrap();
+        assert_eq!(id(&Target::Child(root.as_fd(), "a")), first);
+        let copy = std::fs::File::create(scratch.path().join("copy")).unwrap();
+        let copied = Target::Open(copy.as_fd());
+        let value = target.attribute(ID_ATTRIBUTE).unwrap().unwrap();
+        copied.set_attribute(ID_ATTRIBUTE, &value, XattrFlags::empty()).unwrap();
+        let other = id(&copied);
+        assert_ne!(other as u64, first as u64);
+        assert_eq!(id(&copied), other);
+        for _ in 0..32 {
+            target.remove_attribute(ID_ATTRIBUTE).unwrap();
+            assert_eq!(id(&target) & OF_THE_PAST, 0, "a snapshot's file");
+        }
+    }
+
+    #[test]
+    fn a_file_keeps_its_id_when_it_takes_a_name_that_is_looked_up() {
+        let scratch = crate::local::tests::Scratch::new();
+        let root = std::fs::File::open(scratch.path()).unwrap();
+        let id = |name, statx: &Statx| {
+            Identity::Kept.file_id(&Target::Child(root.as_fd(), name), statx).unwrap()
+        };
+        let statx = |name| Target::Child(root.as_fd(), name).statx().unwrap();
+        for name in ["old", "new"] {
+            std::fs::write(scratch.path().join(name), "").unwrap();
+        }
+        let (old, new) = (statx("old"), statx("new"));
+        let before = id("new", &new);
+        std::fs::rename(scratch.path().join("new"), scratch.path().join("old")).unwrap();
+        assert_ne!(id("old", &old), before, "the look-up began before the rename");
+        assert_eq!(id("old", &new), before);
+    }
+
+    #[test]
+    fn the_inode_alone_identifies_files_only_on_cephfs() {
+        let scratch = crate::local::tests::Scratch::new();
+        let file = std::fs::File::create(scratch.path().join("a")).unwrap();
+        let target = Target::Open(file.as_fd());
+        let statx = target.statx().unwrap();
+        let id = |profile| Identity::Inode.on(profile).assign_file_id(&target, &statx).unwrap();
+        let inode = u128::from(statx.stx_ino) << 64;
+        assert_eq!([Profile::CephFuse, Profile::CephKernel].map(id), [inode; 2]);
+        assert!(!target.has_attribute(ID_ATTRIBUTE));
+        assert_ne!(id(Profile::Other), inode);
+    }
+
+    #[test]
+    fn other_subvolumes_have_other_inodes() {
+        let scratch = crate::local::tests::Scratch::new();
+        std::fs::write(scratch.path().join("file"), "").unwrap();
+        std::fs::create_dir(scratch.path().join("dir")).unwrap();
+        let root = std::fs::File::open(scratch.path()).unwrap();
+        let file = std::fs::File::open(scratch.path().join("file")).unwrap();
+        let targets = [
+            Target::Open(file.as_fd()),
+            Target::Child(root.as_fd(), "file"),
+            Target::Child(root.as_fd(), "dir"),
+        ];
+        let root = Target::Open(root.as_fd());
+        let own = Subvolume::of(&root, &root.statx().unwrap()).unwrap();
+        // This subvolume under another device number.
+        let same = Subvolume { device: (u32::MAX, 0), ..own };
+        // btrfs: number 5 instead of number 256.
+        let other = Subvolume { id: own.id ^ (5_u64 ^ 256) << 32, ..same };
+        for target in targets {
+            let statx = target.statx().unwrap();
+            let difference = |from: Subvolume| from.difference(&target, &statx).unwrap();
+            assert_eq!([own, same, other].map(difference), [0, 0, (5_u128 ^ 256) << 96]);
+        }
+    }
+
+    #[test]
+    fn kept_ids_round_trip_and_refuse_foreign_bytes() {
+        assert_eq!(decode(&encode(7, u64::MAX)), Some((7, u64::MAX)));
+        assert_eq!(decode(b""), None);
+        assert_eq!(decode(&[1; 16]), None);
+        assert_eq!(decode(&[1; 18]), None);
+        assert_eq!(decode(&[2; 17]), None);
+    }
+}

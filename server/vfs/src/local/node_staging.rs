@@ -1,0 +1,237 @@
+//! The directories in which new objects are completed: one for each node, below the staging folder.
+//!
+//! On a cluster file system, a directory in which several hosts create names is locked at the metadata server for each of
+//! them, and no host may cache it.
+//!
+//! Older programs stage in the staging folder itself, and look for a lost node's objects only there. Objects are
+//! therefore searched in both places, and what an older program has overlooked is removed when a volume is opened.
+
+mod journal_flush;
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use holdfast_proto::types::NodeId;
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, Mode, OFlags, Statx};
+use rustix::io::Errno;
+
+use super::closing::StorageFd;
+use super::create::{ASIDE, make};
+use super::errno::on;
+use super::hidden_folders::give_to_owner;
+use super::inherited::has_chattr_flags;
+use super::metadata::now;
+use super::names::{NoReplace, move_by_links, rename_no_replace};
+use super::sync_group::sync_failed;
+use super::target::Target;
+use super::volume::{DIRECTORY_MODE, Volume, beneath, kind_of, last_write};
+use super::walk::each_name;
+use crate::byte_names::bytes_of;
+use crate::{FileKind, VfsError, VfsResult};
+use journal_flush::JournalFlushers;
+
+/// Prefix of a node's directory. The id of the node follows.
+const PREFIX: &str = "staging-";
+
+/// Age after which an unfinished object is removed: one day, in units of 100 ns.
+const STALE: u64 = 24 * 60 * 60 * 10_000_000;
+
+/// The directories that this process has opened. Outside tests, there is at most one.
+pub(super) type OpenStagings = Mutex<BTreeMap<NodeId, Arc<NodeStaging>>>;
+
+/// The staging directory of one node.
+#[derive(Debug)]
+pub(super) struct NodeStaging {
+    fd: StorageFd,
+    /// The file system has the flags of `chattr`.
+    pub(super) has_chattr_flags: bool,
+    /// The file system has refused `RENAME_NOREPLACE`, and hard links have worked instead.
+    moves_by_links: AtomicBool,
+    /// Only on CephFS.
+    journal_flushers: Option<JournalFlushers>,
+}
+
+impl NodeStaging {
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+
+    /// On CephFS, has the journal written in the background, so that other hosts need not wait for an object that was moved
+    /// out. `is_own_directory`: they are not expected to look into its directory soon.
+    pub(super) fn flush_journal_later(self: &Arc<Self>, is_own_directory: bool) {
+        let Some(flushers) = &self.journal_flushers else { return };
+        let flusher = if is_own_directory { &flushers.delayed } else { &flushers.immediate };
+        let staging = Arc::clone(self);
+        flusher.request(move || {
+            // Nothing was promised on account of this sync. Syncs that clients wait for have descriptors of their own.
+            if let Err(errno) = rustix::fs::fsync(staging.fd()) {
+                tracing::debug!(%errno, "cannot sync the node's staging directory");
+            }
+        });
+    }
+
+    /// Moves the object `staged` to `name` in `parent`, without replacing another one.
+    pub(super) fn move_out(
+        &self,
+        staged: &str,
+        kind: FileKind,
+        parent: BorrowedFd<'_>,
+        name: &str,
+    ) -> VfsResult<()> {
+        const FAILED: &str = "put a new file in place";
+        if !self.moves_by_links.load(Ordering::Relaxed) {
+            match rename_no_replace(self.fd(), staged, parent, name).map_err(on(FAILED))? {
+                NoReplace::Renamed => return Ok(()),
+                NoReplace::Unsupported => {}
+            }
+        }
+        let is_dir = kind == FileKind::Directory;
+        move_by_links(self.fd(), staged, parent, name, is_dir).map_err(on(FAILED))?;
+        if !is_dir {
+            self.moves_by_links.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+impl Volume {
+    /// The staging directory of a node. It is created if it is missing.
+    pub(super) fn staging_of(&self, node: NodeId) -> VfsResult<Arc<NodeStaging>> {
+        const FAILED: &str = "open the node's staging directory";
+        if let Some(staging) = self.node_stagings.lock().get(&node) {
+            return Ok(Arc::clone(staging));
+        }
+        let name = format!("{PREFIX}{}", node.0);
+        match rustix::fs::mkdirat(self.staging(), &name, DIRECTORY_MODE) {
+            Ok(()) => give_to_owner(self.staging(), &name).map_err(on(FAILED))?,
+            Err(Errno::EXIST) => {}
+            Err(errno) => return Err(on(FAILED)(errno)),
+        }
+        // A file that is synced in the directory must not depend on a name that is not stable.
+        rustix::fs::fsync(self.staging()).map_err(sync_failed)?;
+        let fd = open_directory(self.staging(), &name).map_err(on(FAILED))?;
+        let statx = Target::Open(fd.as_fd()).statx().map_err(on(FAILED))?;
+        let staging = Arc::new(NodeStaging {
+            has_chattr_flags: has_chattr_flags(fd.as_fd()),
+            fd: self.close_queues.adopt(fd, &statx),
+            moves_by_links: AtomicBool::new(false),
+            journal_flushers: self.profile.is_cephfs().then(JournalFlushers::default),
+        });
+        self.node_stagings.lock().insert(node, Arc::clone(&staging));
+        Ok(staging)
+    }
+
+    /// Creates and opens an empty object in the staging directory of a node.
+    pub(super) fn make_staged(
+        &self,
+        node: NodeId,
+        name: &str,
+        kind: FileKind,
+    ) -> VfsResult<(Arc<NodeStaging>, OwnedFd)> {
+        let attempt = || {
+            let staging = self.staging_of(node)?;
+            make(staging.fd(), name, kind).map(|fd| (staging, fd))
+        };
+        match attempt() {
+            // The directory is empty most of the time, and a program of a host may have removed it.
+            Err(VfsError::NotFound) => {
+                let removed = self.node_stagings.lock().remove(&node);
+                drop(removed);
+                attempt()
+            }
+            result => result,
+        }
+    }
+
+    /// Calls `visit` with the staging folder, and then with the directory of each node.
+    pub(super) fn for_each_staging(
+        &self,
+        mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
+    ) -> VfsResult<()> {
+        visit(self.staging())?;
+        self.for_each_node_staging(visit)
+    }
+
+    fn for_each_node_staging(
+        &self,
+        mut visit: impl FnMut(BorrowedFd<'_>) -> VfsResult<()>,
+    ) -> VfsResult<()> {
+        for name in names_in(self.staging(), |name| name.starts_with(PREFIX))? {
+            match open_directory(self.staging(), &name) {
+                Ok(directory) => visit(directory.as_fd())?,
+                Err(Errno::NOENT | Errno::NOTDIR) => {}
+                Err(errno) => return Err(on("open a staging directory")(errno)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the remains of interrupted creates. Other nodes may be creating objects meanwhile, so an object has to be
+    /// old, or have its final name already.
+    pub(super) fn remove_leftovers(&self) {
+        let is_stale = |statx: &Statx| last_write(statx).0.saturating_add(STALE) < now().0;
+        let is_in_place =
+            |statx: &Statx| kind_of(statx) == Some(FileKind::File) && statx.stx_nlink > 1;
+        let shared = remove_from(self.staging(), |name| name.starts_with(ASIDE), is_stale);
+        let of_nodes = self.for_each_node_staging(|directory| {
+            let is_object = |name: &str| !matches!(name, "." | "..");
+            remove_from(directory, is_object, |statx| is_stale(statx) || is_in_place(statx))
+        });
+        if let Err(error) = shared.and(of_nodes) {
+            tracing::warn!(%error, "cannot search for the remains of interrupted creates");
+        }
+    }
+}
+
+/// Removes a staged file or directory. Returns false if there is none.
+pub(super) fn remove_staged(directory: BorrowedFd<'_>, name: &str) -> VfsResult<bool> {
+    let name = &*bytes_of(name);
+    let removed = match rustix::fs::unlinkat(directory, name, AtFlags::empty()) {
+        Err(Errno::ISDIR | Errno::PERM) => {
+            rustix::fs::unlinkat(directory, name, AtFlags::REMOVEDIR)
+        }
+        other => other,
+    };
+    match removed {
+        Ok(()) => Ok(true),
+        Err(Errno::NOENT) => Ok(false),
+        Err(errno) => Err(on("discard a staged file")(errno)),
+    }
+}
+
+fn remove_from(
+    directory: BorrowedFd<'_>,
+    is_candidate: impl Fn(&str) -> bool,
+    is_leftover: impl Fn(&Statx) -> bool,
+) -> VfsResult<()> {
+    for name in names_in(directory, is_candidate)? {
+        // Another node may have removed the object, or moved it to its directory.
+        let Ok(statx) = Target::Child(directory, &name).statx() else { continue };
+        if is_leftover(&statx)
+            && let Err(error) = remove_staged(directory, &name)
+        {
+            tracing::warn!(name, %error, "cannot remove the remains of an interrupted create");
+        }
+    }
+    Ok(())
+}
+
+fn names_in(directory: BorrowedFd<'_>, is_wanted: impl Fn(&str) -> bool) -> VfsResult<Vec<String>> {
+    let mut names = Vec::new();
+    each_name(directory, |name| {
+        if is_wanted(name) {
+            names.push(name.to_owned());
+        }
+    })?;
+    Ok(names)
+}
+
+fn open_directory(parent: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
+    beneath(parent, name, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())
+}
+
+#[cfg(test)]
+mod tests;

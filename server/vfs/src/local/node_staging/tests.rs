@@ -1,0 +1,142 @@
+//! Nodes stage apart from each other, and still find what a lost node or an older program has left.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use holdfast_proto::types::{FileAttributes, VolumeId};
+
+use super::super::tests::Scratch;
+use super::super::volume::View;
+use super::*;
+use crate::name_rules::STAGING_FOLDER;
+use crate::{DirRef, IntentMark, NewNode, VolumePath};
+
+const LOST: NodeId = NodeId(1);
+const SURVIVOR: NodeId = NodeId(2);
+const MARK: IntentMark = IntentMark(7);
+const STAGED_NAME: &str = "00000000000000000000000000000007";
+
+fn open(scratch: &Scratch) -> (Volume, DirRef) {
+    let volume = Volume::open(scratch.path(), VolumeId(7), View::Now { snapshots: None }).unwrap();
+    let root = volume.share_root(&VolumePath::root()).unwrap();
+    (volume, root)
+}
+
+fn new(kind: FileKind) -> NewNode {
+    NewNode { stable: true, ..NewNode::new(kind, FileAttributes::NONE) }
+}
+
+fn in_staging(scratch: &Scratch, path: &str) -> PathBuf {
+    scratch.path().join(STAGING_FOLDER).join(path)
+}
+
+fn long_ago() -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)
+}
+
+fn age(path: &Path) {
+    fs::File::open(path).unwrap().set_modified(long_ago()).unwrap();
+}
+
+#[test]
+fn creates_change_no_staging_directory_but_that_of_their_node() {
+    let scratch = Scratch::new();
+    let (volume, root) = open(&scratch);
+    for node in [LOST, SURVIVOR] {
+        volume.staging_of(node).unwrap();
+    }
+    let others = ["", "staging-1"].map(|name| in_staging(&scratch, name));
+    others.iter().for_each(|path| age(path));
+    for kind in [FileKind::File, FileKind::Directory] {
+        volume.create_exclusive(SURVIVOR, &root, &format!("a{kind:?}"), &new(kind)).unwrap();
+        let staged = volume.stage(SURVIVOR, MARK, &new(kind)).unwrap();
+        volume.put_in_place(SURVIVOR, &staged, &root, &format!("b{kind:?}")).unwrap();
+    }
+    for path in others {
+        assert_eq!(fs::metadata(path).unwrap().modified().unwrap(), long_ago());
+    }
+}
+
+#[test]
+fn a_takeover_discards_what_a_lost_node_has_staged() {
+    for kind in [FileKind::File, FileKind::Directory] {
+        for is_older_program in [false, true] {
+            let scratch = Scratch::new();
+            let _ = open(&scratch).0.stage(LOST, MARK, &new(kind)).unwrap();
+            if is_older_program {
+                let staged = in_staging(&scratch, "staging-1").join(STAGED_NAME);
+                fs::rename(staged, in_staging(&scratch, STAGED_NAME)).unwrap();
+            }
+            let (survivor, _) = open(&scratch);
+            assert_eq!(survivor.staged_marks(10), Ok(vec![MARK]));
+            survivor.discard_staged(SURVIVOR, MARK).unwrap();
+            assert_eq!(survivor.staged_marks(10), Ok(Vec::new()));
+        }
+    }
+}
+
+#[test]
+fn a_file_that_a_lost_node_has_half_moved_ends_with_one_name() {
+    for is_taken_over_by_older_program in [false, true] {
+        let scratch = Scratch::new();
+        let staged = open(&scratch).0.stage(LOST, MARK, &new(FileKind::File)).unwrap();
+        let path = scratch.path().join("file");
+        fs::hard_link(in_staging(&scratch, "staging-1").join(STAGED_NAME), &path).unwrap();
+        let (volume, root) = open(&scratch);
+        if is_taken_over_by_older_program {
+            volume.remove_leftovers();
+        } else {
+            volume.discard_staged(SURVIVOR, MARK).unwrap();
+        }
+        let found = volume.find_mark(&root, "file").unwrap().unwrap();
+        assert_eq!((found.mark, found.key), (MARK, staged.key));
+        assert_eq!(fs::metadata(path).unwrap().nlink(), 1);
+    }
+}
+
+#[test]
+fn only_old_remains_of_interrupted_creates_are_removed() {
+    let scratch = Scratch::new();
+    let (volume, _) = open(&scratch);
+    volume.staging_of(LOST).unwrap();
+    let of_intent = format!("staging-1/{STAGED_NAME}");
+    let removed = ["new-1", "staging-1/new-1", &of_intent].map(|name| in_staging(&scratch, name));
+    let young = ["new-2", "staging-1/new-2"].map(|name| in_staging(&scratch, name));
+    let of_others = [STAGED_NAME, "nameless-1"].map(|name| in_staging(&scratch, name));
+    for path in removed.iter().chain(&young).chain(&of_others) {
+        fs::write(path, "").unwrap();
+    }
+    let directory = in_staging(&scratch, "new-3");
+    fs::create_dir(&directory).unwrap();
+    removed.iter().chain(&of_others).chain([&directory]).for_each(|path| age(path));
+    volume.remove_leftovers();
+    assert!(!removed.iter().chain([&directory]).any(|path| path.exists()));
+    assert!(young.iter().chain(&of_others).all(|path| path.exists()));
+}
+
+#[test]
+fn a_staging_directory_that_was_removed_is_created_again() {
+    let scratch = Scratch::new();
+    let (volume, root) = open(&scratch);
+    volume.staging_of(LOST).unwrap();
+    fs::remove_dir(in_staging(&scratch, "staging-1")).unwrap();
+    volume.create_exclusive(LOST, &root, "a", &new(FileKind::Directory)).unwrap();
+    assert!(scratch.path().join("a").is_dir());
+}
+
+#[test]
+fn a_move_by_links_replaces_nothing() {
+    let scratch = Scratch::new();
+    let (volume, root) = open(&scratch);
+    volume.staging_of(LOST).unwrap().moves_by_links.store(true, Ordering::Relaxed);
+    for kind in [FileKind::File, FileKind::Directory] {
+        let name = format!("{kind:?}");
+        let create = || volume.create_exclusive(LOST, &root, &name, &new(kind));
+        let key = create().unwrap();
+        assert_eq!(create(), Err(VfsError::AlreadyExists));
+        assert_eq!(volume.lookup(&root, &name).unwrap().unwrap().stat.key, key);
+    }
+    assert_eq!(fs::read_dir(in_staging(&scratch, "staging-1")).unwrap().count(), 0);
+}

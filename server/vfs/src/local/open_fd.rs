@@ -1,0 +1,166 @@
+//! An open file descriptor, and the operations on it that may block.
+
+use std::io::IoSliceMut;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use holdfast_proto::types::FileKey;
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use rustix::io::{Errno, ReadWriteFlags};
+
+use super::closing::StorageFd;
+use super::errno::on;
+use super::in_memory;
+use super::listing::Window;
+use super::read_buffers::ReadBuffer;
+use super::read_range::read_range;
+use super::reservation;
+use super::sync_group::{Lost, SyncGroup};
+use super::target::Target;
+use super::volume::{Volume, retry};
+use crate::{FileKind, StreamInfo, VfsError, VfsResult};
+
+/// State that all operations on one open file or directory share.
+#[derive(Debug)]
+pub(super) struct OpenFd {
+    pub(super) volume: Arc<Volume>,
+    pub(super) fd: StorageFd,
+    pub(super) key: FileKey,
+    pub(super) kind: FileKind,
+    pub(super) writable: bool,
+    /// The file system is on a disk of this host. Otherwise every call on the descriptor may wait for another host.
+    pub(super) is_local: bool,
+    /// Data was changed through this descriptor.
+    pub(super) was_changed: AtomicBool,
+    /// What is stored with the file is in memory. Determined when it is first needed.
+    pub(super) tells_at_once: OnceLock<bool>,
+    /// Syncs of data alone. Those in `full_syncs` include metadata.
+    pub(super) data_syncs: SyncGroup,
+    pub(super) full_syncs: SyncGroup,
+    pub(super) lost: Lost,
+    /// Held while data is appended.
+    pub(super) appending: Mutex<()>,
+    /// Names of a directory that a listing has read ahead.
+    pub(super) window: Mutex<Window>,
+}
+
+impl Drop for OpenFd {
+    /// Saves the hand-over to another thread where `close` cannot block. Closing a changed file may start its writeback, or
+    /// wait while the file system is frozen. Closing a deleted one frees its space, which takes seconds for a large file.
+    fn drop(&mut self) {
+        let has_name = || rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_nlink > 0);
+        let is_unchanged = !self.was_changed.load(Ordering::Relaxed);
+        if self.is_local && is_unchanged && (self.kind != FileKind::File || has_name()) {
+            self.fd.close_in_place();
+        }
+    }
+}
+
+impl OpenFd {
+    pub(super) fn target(&self) -> Target<'_> {
+        match self.kind {
+            FileKind::Symlink | FileKind::Special => Target::Handle(self.fd.as_fd()),
+            FileKind::File | FileKind::Directory => Target::Open(self.fd.as_fd()),
+        }
+    }
+
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+        self.fd.as_fd()
+    }
+
+    /// Reads from the page cache. `None` if the disk has to be read, or if the file system is not local.
+    pub(super) fn read_cached(&self, offset: u64, len: usize) -> Option<VfsResult<Bytes>> {
+        if !self.is_local {
+            return None;
+        }
+        let mut buffer = ReadBuffer::new(len);
+        let mut into = [IoSliceMut::new(buffer.space())];
+        match rustix::io::preadv2(self.fd(), &mut into, offset, ReadWriteFlags::NOWAIT) {
+            Ok(read) if read == len || self.ends_at(offset + read as u64) => {
+                Some(Ok(buffer.into_bytes(read)))
+            }
+            Ok(_) => None,
+            Err(Errno::AGAIN | Errno::OPNOTSUPP | Errno::INTR | Errno::NOSYS) => None,
+            Err(errno) => Some(Err(on("read")(errno))),
+        }
+    }
+
+    /// True if the file ends at `offset` or before.
+    pub(super) fn ends_at(&self, offset: u64) -> bool {
+        rustix::fs::fstat(&self.fd).is_ok_and(|stat| stat.st_size as u64 <= offset)
+    }
+
+    pub(super) fn read_blocking(&self, offset: u64, len: usize) -> VfsResult<Bytes> {
+        let mut buffer = ReadBuffer::new(len);
+        let read = |into: &mut [u8], at| retry(|| rustix::io::pread(&self.fd, &mut *into, at));
+        let filled = read_range(buffer.space(), offset, read, |at| self.ends_at(at));
+        let filled = filled.map_err(on("read"))?;
+        Ok(buffer.into_bytes(filled))
+    }
+
+    pub(super) fn write(&self, offset: u64, data: &[u8]) -> VfsResult<()> {
+        let mut written = 0;
+        while written < data.len() {
+            let at = offset + written as u64;
+            match retry(|| rustix::io::pwrite(&self.fd, &data[written..], at)) {
+                Ok(0) => return Err(VfsError::NoSpace),
+                Ok(more) => written += more,
+                Err(errno) => return Err(on("write")(errno)),
+            }
+        }
+        Ok(())
+    }
+
+    /// The file's own data as one of its streams.
+    pub(super) fn own_data(&self) -> VfsResult<StreamInfo> {
+        let stat = rustix::fs::fstat(&self.fd).map_err(on("stat"))?;
+        let allocated = (stat.st_blocks as u64).saturating_mul(512);
+        let allocated = allocated.max(self.volume.stored_allocation(&self.target())?);
+        Ok(StreamInfo { name: ":".to_owned(), len: stat.st_size as u64, allocated })
+    }
+
+    pub(super) fn allocate(&self, size: u64) -> VfsResult<()> {
+        let len = rustix::fs::fstat(&self.fd).map_err(on("stat"))?.st_size as u64;
+        if size < len {
+            return retry(|| rustix::fs::ftruncate(&self.fd, size)).map_err(on("truncate"));
+        }
+        if size == 0 {
+            return Ok(());
+        }
+        reservation::reserve(self.fd(), size)
+    }
+}
+
+/// Opens the object of a handle for reading or writing. The result is always the same object, even
+/// if its name denotes another one by now.
+pub(super) fn reopen(
+    handle: BorrowedFd<'_>,
+    kind: FileKind,
+    write: bool,
+) -> Result<OwnedFd, Errno> {
+    let flags = match kind {
+        FileKind::Directory => OFlags::RDONLY | OFlags::DIRECTORY,
+        _ if write => OFlags::RDWR,
+        _ => OFlags::RDONLY,
+    };
+    let path = format!("/proc/self/fd/{}", handle.as_raw_fd());
+    // Without the flag, this waits for a process that has a lease on the file. For the file's data it has no meaning.
+    let flags =
+        flags | if in_memory::forbidden().is_empty() { OFlags::empty() } else { OFlags::NONBLOCK };
+    retry(|| {
+        let opened = rustix::fs::open(&path, flags | OFlags::CLOEXEC, Mode::empty());
+        opened.map_err(|errno| if in_memory::is_miss(errno) { Errno::CANCELED } else { errno })
+    })
+}
+
+/// Takes the lock of a file. It keeps all nodes apart that change the file in several steps.
+/// Callers run by [`Pool::run_locking`](super::pool::Pool::run_locking).
+pub(super) fn lock(file: BorrowedFd<'_>) -> VfsResult<()> {
+    match retry(|| flock(file, FlockOperation::NonBlockingLockExclusive)) {
+        Err(Errno::AGAIN) => Err(VfsError::Locked),
+        locked => locked.map_err(on("lock a file")),
+    }
+}

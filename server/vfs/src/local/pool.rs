@@ -1,0 +1,212 @@
+//! Threads for calls that may block, apart from those that serve clients.
+//!
+//! Each volume has a limited number of threads, and fewer for syncs, which may take seconds. Slow
+//! storage therefore does not delay other volumes, and writes never wait behind a queue of syncs alone.
+//!
+//! No thread waits for the lock of a file, because any process of the host can hold that lock for
+//! as long as it likes.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+
+use super::mount::Mount;
+use super::thread_role;
+use crate::{LockHolder, LockHolders, VfsError, VfsResult};
+
+/// Limit for the blocking threads of a runtime that calls the storage. Volumes limit their own calls and closes to a few
+/// hundred each, so those that hang leave threads for the others, for logons and for administrators.
+pub const BLOCKING_THREADS_MAX: usize = 1 << 14;
+
+/// The most calls of one volume that run at the same time.
+const CALLS_MAX: usize = 256;
+/// The most syncs of one volume that run at the same time.
+const SYNCS_MAX: usize = 64;
+
+/// How long an operation tries to take the lock of a file while no node is lost. Nodes hold the
+/// lock for the time of a write or a sync.
+const FILE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first and the longest pause between two attempts to take a lock.
+const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(32)];
+/// Pause between two attempts to take a lock that a lost node may hold.
+const PAUSE_LOST: Duration = Duration::from_millis(200);
+
+/// The threads of one volume.
+#[derive(Debug)]
+pub(super) struct Pool {
+    calls: Arc<Semaphore>,
+    syncs: Arc<Semaphore>,
+    pub(super) patience: Duration,
+    lock_holders: OnceLock<Arc<dyn LockHolders>>,
+    /// Guards every job, once the volume is open.
+    pub(super) mount: OnceLock<Arc<Mount>>,
+}
+
+impl Default for Pool {
+    fn default() -> Pool {
+        let [calls, syncs] = [CALLS_MAX, SYNCS_MAX].map(|most| Arc::new(Semaphore::new(most)));
+        Pool {
+            calls,
+            syncs,
+            patience: FILE_LOCK_TIMEOUT,
+            lock_holders: OnceLock::new(),
+            mount: OnceLock::new(),
+        }
+    }
+}
+
+impl Pool {
+    /// Runs `work` on a thread that may block. Once begun, the work runs to its end, even if the
+    /// caller stops waiting.
+    pub(super) async fn run<T, F>(&self, work: F) -> VfsResult<T>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> VfsResult<T> + Send + 'static,
+    {
+        // The semaphore is never closed.
+        let place = Arc::clone(&self.calls).acquire_owned().await.ok();
+        match self.mount.get().cloned() {
+            Some(mount) => run_at(place, move || mount.guard(work)).await,
+            None => run_at(place, work).await,
+        }
+    }
+
+    /// Sets where operations ask for the holder of a file's lock. Only the first call has an effect.
+    pub(super) fn set_lock_holders(&self, holders: Arc<dyn LockHolders>) {
+        let _ = self.lock_holders.set(holders);
+    }
+
+    /// Runs work that begins by taking the lock of a file. While another process holds the lock
+    /// ([`VfsError::Locked`]), the work is tried again. Attempts end after some seconds, but not
+    /// while a lost node may hold the lock.
+    pub(super) async fn run_locking<T, F>(&self, work: F) -> VfsResult<T>
+    where
+        T: Send + 'static,
+        F: Fn() -> VfsResult<T> + Send + Sync + 'static,
+    {
+        let work = Arc::new(work);
+        let begun = Instant::now();
+        let mut end = begun + self.patience;
+        let [mut pause, longest] = PAUSES;
+        loop {
+            let attempt = Arc::clone(&work);
+            match self.run(move || attempt()).await {
+                Err(VfsError::Locked) => {}
+                done => return done,
+            }
+            let holder = self.lock_holders.get().map(|holders| holders.holder(begun.elapsed()));
+            match holder.unwrap_or(LockHolder::Alive) {
+                // Other operations may have waited as long. All get their turns after the lost
+                // node's lock is released.
+                LockHolder::Lost => {
+                    sleep(PAUSE_LOST.min(10 * pause)).await;
+                    end = Instant::now() + self.patience;
+                }
+                LockHolder::Alive if Instant::now() < end => sleep(pause).await,
+                LockHolder::Alive | LockHolder::Unknown => return Err(VfsError::Locked),
+            }
+            pause = (2 * pause).min(longest);
+        }
+    }
+
+    /// Runs a sync on a thread that may block.
+    pub(super) async fn sync<F>(&self, work: F) -> VfsResult<()>
+    where
+        F: FnOnce() -> VfsResult<()> + Send + 'static,
+    {
+        let place = Arc::clone(&self.syncs).acquire_owned().await.ok();
+        self.run(move || {
+            let _place = place;
+            work()
+        })
+        .await
+    }
+}
+
+/// Runs work on a thread that may block. `place` is held until the work has ended.
+pub(super) async fn run_at<T, F>(place: Option<OwnedSemaphorePermit>, work: F) -> VfsResult<T>
+where
+    T: Send + 'static,
+    F: FnOnce() -> VfsResult<T> + Send + 'static,
+{
+    #[cfg_attr(madsim, allow(deprecated))]
+    let job = tokio::task::spawn_blocking(move || {
+        let _place = place;
+        thread_role::run_storage_job(work)
+    });
+    // The job panicked, or the runtime is shutting down.
+    job.await.unwrap_or(Err(VfsError::Unavailable))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn hanging_syncs_do_not_block_other_storage_calls() {
+        let pool = Arc::new(Pool::default());
+        let (end, ended) = mpsc::channel::<()>();
+        let ended = Arc::new(parking_lot::Mutex::new(ended));
+        let syncs: Vec<_> = (0..2 * CALLS_MAX)
+            .map(|_| {
+                let (pool, ended) = (Arc::clone(&pool), Arc::clone(&ended));
+                let hang = move || {
+                    // An error once the other end is dropped.
+                    let _ = ended.lock().recv();
+                    Ok(())
+                };
+                tokio::spawn(async move { pool.sync(hang).await })
+            })
+            .collect();
+        tokio::task::yield_now().await;
+        assert_eq!(pool.run(|| Ok(1)).await, Ok(1));
+        drop(end);
+        for sync in syncs {
+            assert_eq!(sync.await.expect("a task"), Ok(()));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_lock_is_retried_up_to_a_limit() {
+        let mut pool = Pool::default();
+        let tries = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&tries);
+        let third = move || match counted.fetch_add(1, Ordering::Relaxed) {
+            2 => Ok(()),
+            _ => Err(VfsError::Locked),
+        };
+        assert_eq!(pool.run_locking(third.clone()).await, Ok(()));
+        assert_eq!(tries.load(Ordering::Relaxed), 3);
+        pool.patience = Duration::ZERO;
+        assert_eq!(pool.run_locking(third).await, Err(VfsError::Locked));
+        assert_eq!(tries.load(Ordering::Relaxed), 4);
+    }
+
+    /// Reports a lost node as the holder for this duration, and then the other holder.
+    #[derive(Debug)]
+    struct LostFor(Duration, LockHolder);
+
+    impl LockHolders for LostFor {
+        fn holder(&self, waited: Duration) -> LockHolder {
+            if waited < self.0 { LockHolder::Lost } else { self.1 }
+        }
+    }
+
+    #[tokio::test]
+    async fn the_file_lock_of_a_lost_node_is_awaited_longer() {
+        let (lost, patience) = (Duration::from_millis(60), Duration::from_millis(20));
+        for (then, waits) in [(LockHolder::Alive, lost + patience), (LockHolder::Unknown, lost)] {
+            let pool = Pool { patience, ..Pool::default() };
+            pool.set_lock_holders(Arc::new(LostFor(lost, then)));
+            let begun = Instant::now();
+            let refused: VfsResult<()> = pool.run_locking(|| Err(VfsError::Locked)).await;
+            assert_eq!(refused, Err(VfsError::Locked));
+            assert!(begun.elapsed() >= waits, "{then:?}: {:?}", begun.elapsed());
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Checks whether the operating system lets this process remove a name, as far as that can be known beforehand.
+//!
+//! A deletion is decided first, and carried out with the last close. If the storage will refuse it,
+//! the client must get the error when it requests the deletion. A CLOSE cannot report it.
+
+use std::os::fd::AsFd;
+
+use rustix::fs::{Access, AtFlags, Mode, OFlags, Statx, StatxAttributes};
+use rustix::io::Errno;
+
+use super::errno::on;
+use super::names::OwnedNamed;
+use super::target::Target;
+use super::volume::{Volume, beneath};
+use crate::{VfsError, VfsResult, is_stream};
+
+/// Mode bit of directories in which only the owners of a file and of the directory may remove the file.
+const STICKY: u16 = 0o1000;
+
+impl Volume {
+    /// Fails if the removal of the name would fail. Streams are not checked, because removing one
+    /// only changes attributes.
+    pub(super) fn may_remove(&self, what: &OwnedNamed) -> VfsResult<()> {
+        const FAILED: &str = "check whether a name may be removed";
+        if is_stream(&what.name) {
+            return Ok(());
+        }
+        let (dir, above) = self.open_dir_with_stat(&what.dir)?;
+        rustix::fs::accessat(&dir, ".", Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS)
+            .map_err(on(FAILED))?;
+        let flags = OFlags::PATH | OFlags::NOFOLLOW;
+        let file = match beneath(dir.as_fd(), &what.name, flags, Mode::empty()) {
+            // The removal itself handles a missing name.
+            Err(Errno::NOENT) => return Ok(()),
+            found => found.map_err(on(FAILED))?,
+        };
+        let file = Target::Handle(file.as_fd()).statx().map_err(on(FAILED))?;
+        let user = rustix::process::geteuid();
+        let is_sticky = above.stx_mode & STICKY != 0 && !user.is_root();
+        let is_owner = [above.stx_uid, file.stx_uid].contains(&user.as_raw());
+        if is_fixed(&above) || is_fixed(&file) || is_sticky && !is_owner {
+            return Err(VfsError::AccessDenied);
+        }
+        Ok(())
+    }
+}
+
+/// True if not even root may remove the object or its entries (`chattr +i`, `chattr +a`).
+fn is_fixed(statx: &Statx) -> bool {
+    statx.stx_attributes.intersects(StatxAttributes::IMMUTABLE | StatxAttributes::APPEND)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use holdfast_proto::types::VolumeId;
+
+    use super::super::tests::Scratch;
+    use super::super::volume::View;
+    use super::*;
+    use crate::VolumePath;
+
+    #[test]
+    fn a_directory_that_cannot_be_written_keeps_its_names() {
+        let scratch = Scratch::new();
+        let view = View::Now { snapshots: None };
+        let volume = Volume::open(scratch.path(), VolumeId(7), view).unwrap();
+        fs::create_dir(scratch.path().join("d")).unwrap();
+        fs::write(scratch.path().join("d/f"), "").unwrap();
+        let dir = volume.share_root(&VolumePath::parse("d").unwrap()).unwrap();
+        let key = volume.lookup(&dir, "f").unwrap().unwrap().stat.key;
+        let what = OwnedNamed { dir, name: "f".to_owned(), key };
+        assert_eq!(volume.may_remove(&what), Ok(()));
+        fs::set_permissions(scratch.path().join("d"), fs::Permissions::from_mode(0o500)).unwrap();
+        let expected = match rustix::process::geteuid().is_root() {
+            true => Ok(()),
+            false => Err(VfsError::AccessDenied),
+        };
+        assert_eq!(volume.may_remove(&what), expected);
+        fs::set_permissions(scratch.path().join("d"), fs::Permissions::from_mode(0o700)).unwrap();
+    }
+}

@@ -1,0 +1,329 @@
+//! An open stream.
+//!
+//! At first, the content is in an attribute of the file, which is always read and written as a
+//! whole. After any node has moved it to a file of its own, it is accessed by a descriptor of its
+//! own. Properties that a stream shares with its file are accessed by the file's descriptor.
+
+use std::os::fd::AsFd;
+use std::sync::{Arc, OnceLock};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use holdfast_proto::fsctl::ReparsePoint;
+use holdfast_proto::types::{FileAttributes, FileKey};
+
+use super::attribute::{Pointer, StreamContent};
+use super::{HERE_MAX, Owner};
+use crate::local::file::{LocalFile, end_of};
+use crate::local::volume::Volume;
+use crate::{
+    Entry, FileKind, FileRef, FileStat, Listing, OpenAccess, Overwrite, SetTimes, StreamInfo,
+    VfsError, VfsFile, VfsResult,
+};
+
+/// An open stream as the rest of the server uses it.
+#[derive(Debug)]
+struct LocalStream(Arc<Opened>);
+
+#[derive(Debug)]
+struct Opened {
+    volume: Arc<Volume>,
+    file: LocalFile,
+    key: FileKey,
+    /// Name of the stream when it was opened.
+    name: String,
+    writable: bool,
+    /// Descriptor of the stream's own file, once there is one.
+    apart: OnceLock<LocalFile>,
+}
+
+/// Opens the stream at a place.
+pub(in crate::local) fn open(
+    volume: &Arc<Volume>,
+    place: &FileRef,
+    access: OpenAccess,
+) -> VfsResult<Arc<dyn VfsFile>> {
+    let (owner, name) = volume.owner_at(place, false)?;
+    owner.at(name, place.key)?;
+    let Owner { fd, key, kind, .. } = owner;
+    let file = LocalFile::adopt(volume, fd, key, kind, false)?;
+    Ok(Arc::new(LocalStream(Arc::new(Opened {
+        volume: Arc::clone(volume),
+        file,
+        key: place.key,
+        name: name.to_owned(),
+        writable: access.write,
+        apart: OnceLock::new(),
+    }))))
+}
+
+/// Where the content is now.
+enum Content {
+    Inline(Vec<u8>),
+    External(LocalFile),
+}
+
+impl Opened {
+    fn id(&self) -> u64 {
+        self.key.file as u64
+    }
+
+    fn stream(&self, owner: &Owner<'_>) -> VfsResult<super::Stream> {
+        owner.by_id(&self.name, self.id())?.ok_or(VfsError::NotFound)
+    }
+
+    /// Opens the stream's own file.
+    fn open_apart(&self, owner: &Owner<'_>, pointer: &Pointer) -> VfsResult<LocalFile> {
+        if let Some(apart) = self.apart.get() {
+            return Ok(apart.clone());
+        }
+        // Content that came with a copy of the volume is replaced at the first write, through any
+        // open. Its descriptor is therefore not kept.
+        let is_own = owner.owns(pointer)?;
+        let writable = self.writable && is_own;
+        let fd = self.volume.open_external(owner.fd.as_fd(), pointer, writable)?;
+        let opened = LocalFile::adopt(&self.volume, fd, self.key, FileKind::File, writable)?;
+        Ok(if is_own { self.apart.get_or_init(|| opened).clone() } else { opened })
+    }
+
+    fn content(&self) -> VfsResult<Content> {
+        let owner = self.volume.owner_open(self.file.fd(), false)?;
+        match self.stream(&owner)?.kept {
+            StreamContent::Inline(content) => Ok(Content::Inline(content)),
+            StreamContent::External(pointer) => {
+                self.open_apart(&owner, &pointer).map(Content::External)
+            }
+        }
+    }
+
+    /// Changes the content with `edit` if it is in an attribute that has room for `len` bytes. Otherwise
+    /// moves it to a file of its own and returns that file. The caller then makes the change there.
+    fn change(
+        &self,
+        len: u64,
+        edit: impl FnOnce(&mut Vec<u8>) -> VfsResult<()>,
+    ) -> VfsResult<Option<LocalFile>> {
+        let owner = self.volume.owner_open(self.file.fd(), true)?;
+        let stream = self.stream(&owner)?;
+        if let StreamContent::Inline(content) = &stream.kept
+            && len <= HERE_MAX
+        {
+            let mut changed = content.clone();
+            edit(&mut changed)?;
+            if !StreamContent::is_ambiguous(&changed) {
+                match owner.keep(&stream.name, &StreamContent::Inline(changed)) {
+                    Err(VfsError::NoSpace) => {}
+                    kept => {
+                        kept?;
+                        owner.note_write()?;
+                        return Ok(None);
+                    }
+                }
+            }
+        }
+        let pointer = owner.part(&stream)?;
+        owner.note_write()?;
+        self.open_apart(&owner, &pointer).map(Some)
+    }
+}
+
+impl LocalStream {
+    fn must_be_writable(&self) -> VfsResult<()> {
+        if self.0.writable { Ok(()) } else { Err(VfsError::AccessDenied) }
+    }
+
+    async fn content(&self) -> VfsResult<Content> {
+        if let Some(apart) = self.0.apart.get() {
+            return Ok(Content::External(apart.clone()));
+        }
+        let opened = Arc::clone(&self.0);
+        self.0.volume.pool.run(move || opened.content()).await
+    }
+
+    /// Runs [`Opened::change`] on the blocking pool.
+    async fn change<F>(&self, len: u64, edit: F) -> VfsResult<Option<LocalFile>>
+    where
+        F: Fn(&mut Vec<u8>) -> VfsResult<()> + Send + Sync + 'static,
+    {
+        self.must_be_writable()?;
+        let opened = Arc::clone(&self.0);
+        self.0.volume.pool.run_locking(move || opened.change(len, &edit)).await
+    }
+
+    /// Makes content in an attribute stable, together with its file.
+    async fn sync_if(&self, stable: bool) -> VfsResult<()> {
+        if stable { self.0.file.sync().await } else { Ok(()) }
+    }
+}
+
+/// Puts `data` at `offset`. Missing bytes before it become zeros.
+fn splice(content: &mut Vec<u8>, offset: usize, data: &[u8]) {
+    let end = offset + data.len();
+    if content.len() < end {
+        content.resize(end, 0);
+    }
+    content[offset..end].copy_from_slice(data);
+}
+
+#[async_trait]
+impl VfsFile for LocalStream {
+    fn key(&self) -> FileKey {
+        self.0.key
+    }
+
+    fn kind(&self) -> FileKind {
+        FileKind::File
+    }
+
+    async fn read_at(&self, offset: u64, len: u32) -> VfsResult<Bytes> {
+        let end = end_of(offset, len as usize)?;
+        match self.content().await? {
+            Content::External(apart) => apart.read_at(offset, len).await,
+            Content::Inline(content) => {
+                let within = |at: u64| at.min(content.len() as u64) as usize;
+                Ok(Bytes::copy_from_slice(&content[within(offset)..within(end)]))
+            }
+        }
+    }
+
+    async fn write_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<()> {
+        let end = end_of(offset, data.len())?;
+        if data.is_empty() {
+            self.must_be_writable()?;
+            return self.sync_if(stable).await;
+        }
+        let written = data.clone();
+        let edit = move |content: &mut Vec<u8>| {
+            splice(content, offset as usize, &written);
+            Ok(())
+        };
+        match self.change(end, edit).await? {
+            Some(apart) => apart.write_at(offset, data, stable).await,
+            None => self.sync_if(stable).await,
+        }
+    }
+
+    async fn append_at(&self, offset: u64, data: Bytes, stable: bool) -> VfsResult<u64> {
+        let end = end_of(offset, data.len())?;
+        let written = data.clone();
+        let edit = move |content: &mut Vec<u8>| {
+            if content.len() as u64 != offset {
+                return Err(VfsError::EndMoved);
+            }
+            content.extend_from_slice(&written);
+            Ok(())
+        };
+        match self.change(end, edit).await? {
+            Some(apart) => apart.append_at(offset, data, stable).await,
+            None => self.sync_if(stable).await.map(|()| offset),
+        }
+    }
+
+    async fn sync(&self) -> VfsResult<()> {
+        if let Content::External(apart) = self.content().await? {
+            apart.sync().await?;
+        }
+        self.0.file.sync().await
+    }
+
+    async fn set_len(&self, len: u64) -> VfsResult<()> {
+        end_of(len, 0)?;
+        let edit = move |content: &mut Vec<u8>| {
+            content.resize(len as usize, 0);
+            Ok(())
+        };
+        match self.change(len, edit).await? {
+            Some(apart) => apart.resize(&self.0.file, len).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn allocate(&self, size: u64) -> VfsResult<()> {
+        end_of(size, 0)?;
+        let edit = move |content: &mut Vec<u8>| {
+            content.truncate(size as usize);
+            Ok(())
+        };
+        match self.change(size, edit).await? {
+            Some(apart) => apart.allocate(size).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn set_sparse(&self, sparse: bool) -> VfsResult<()> {
+        self.0.file.set_sparse(sparse).await
+    }
+
+    async fn overwrite(&self, what: &Overwrite) -> VfsResult<()> {
+        let edit = |content: &mut Vec<u8>| {
+            content.clear();
+            Ok(())
+        };
+        if let Some(apart) = self.change(what.allocation, edit).await? {
+            apart.set_len(0).await?;
+            apart.allocate(what.allocation).await?;
+        }
+        if what.stable { self.sync().await } else { Ok(()) }
+    }
+
+    async fn stat(&self) -> VfsResult<FileStat> {
+        let opened = Arc::clone(&self.0);
+        let look = move || {
+            let owner = opened.volume.owner_open(opened.file.fd(), false)?;
+            owner.stat(&opened.stream(&owner)?)
+        };
+        self.0.volume.pool.run(look).await
+    }
+
+    async fn set_times(&self, times: SetTimes) -> VfsResult<()> {
+        self.0.file.set_times(times).await
+    }
+
+    async fn set_attributes(&self, attributes: FileAttributes) -> VfsResult<()> {
+        self.0.file.set_attributes(attributes).await
+    }
+
+    async fn security(&self) -> VfsResult<Option<Bytes>> {
+        self.0.file.security().await
+    }
+
+    async fn set_security(&self, descriptor: Bytes) -> VfsResult<()> {
+        self.0.file.set_security(descriptor).await
+    }
+
+    async fn reparse_point(&self) -> VfsResult<Option<ReparsePoint>> {
+        self.0.file.reparse_point().await
+    }
+
+    async fn set_reparse_point(&self, point: Option<ReparsePoint>) -> VfsResult<()> {
+        self.0.file.set_reparse_point(point).await
+    }
+
+    async fn extended_attributes(&self) -> VfsResult<Vec<(String, Bytes)>> {
+        self.0.file.extended_attributes().await
+    }
+
+    async fn extended_attribute(&self, name: &str) -> VfsResult<Bytes> {
+        self.0.file.extended_attribute(name).await
+    }
+
+    async fn set_extended_attribute(&self, name: &str, value: Bytes) -> VfsResult<()> {
+        self.0.file.set_extended_attribute(name, value).await
+    }
+
+    async fn streams(&self) -> VfsResult<Vec<StreamInfo>> {
+        self.0.file.streams().await
+    }
+
+    async fn list(&self, _after: Option<&str>, _limit: usize) -> VfsResult<Listing> {
+        Err(VfsError::NotADirectory)
+    }
+
+    async fn find(&self, _name: &str) -> VfsResult<Option<Entry>> {
+        Err(VfsError::NotADirectory)
+    }
+
+    async fn is_empty(&self) -> VfsResult<bool> {
+        Err(VfsError::NotADirectory)
+    }
+}

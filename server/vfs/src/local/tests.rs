@@ -1,0 +1,480 @@
+//! Conformance tests with a directory of this host, and tests that need a real tree.
+
+use std::os::fd::AsFd;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_proto::fsctl::ReparseTag;
+use holdfast_proto::types::{FileAttributes, FileTime, VolumeId};
+use rustix::fs::{FlockOperation, XattrFlags, flock};
+use tempfile::TempDir;
+
+use super::LocalVolume;
+use super::dos_attributes::DOS_ATTRIBUTE;
+use super::listing::KEPT_SHORT_MAX;
+use super::target::Target;
+use crate::conformance::{BY, Bench, conformance_suite, named};
+use crate::foreign_names::told;
+use crate::name_rules::STREAMS_FOLDER;
+use crate::{
+    FileKind, NewNode, Overwrite, Removed, RenameMode, Renamed, SetTimes, Vfs, VfsError,
+    VolumePath, link_to,
+};
+
+/// A directory with a volume. It is removed at the end of its test.
+pub(super) struct Scratch(TempDir);
+
+impl Scratch {
+    pub(super) fn new() -> Scratch {
+        Scratch(TempDir::new().unwrap())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn volume(&self) -> Arc<dyn Vfs> {
+        Arc::new(LocalVolume::open(self.path(), VolumeId(7)).unwrap())
+    }
+}
+
+fn volume() -> (Arc<dyn Vfs>, Scratch) {
+    let scratch = Scratch::new();
+    (scratch.volume(), scratch)
+}
+
+conformance_suite!(super::volume());
+
+#[tokio::test]
+async fn agrees_with_the_volume_in_memory() {
+    for seed in 0..12 {
+        let (vfs, _scratch) = volume();
+        let memory = Arc::new(crate::memory::MemoryVolume::new(VolumeId(7)));
+        crate::conformance::differential::agree(vec![vfs, memory], seed, 300).await;
+    }
+}
+
+#[tokio::test]
+async fn a_deleted_file_is_closed_soon_after_its_last_use() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let new = NewNode::new(FileKind::File, FileAttributes::NONE);
+    let created = bench.vfs.create_new(BY, &bench.root, "f", &new).await.unwrap();
+    let is_open = || {
+        let mut all = std::fs::read_dir("/proc/self/fd").unwrap();
+        all.any(|fd| {
+            // Another test may have closed it meanwhile.
+            let path = fd.and_then(|fd| std::fs::read_link(fd.path())).unwrap_or_default();
+            path.starts_with(scratch.path()) && path.to_string_lossy().ends_with(" (deleted)")
+        })
+    };
+    bench.vfs.remove(BY, named(&bench.root, "f", created.key)).await.unwrap();
+    assert!(is_open());
+    drop(created);
+    let begun = tokio::time::Instant::now();
+    while is_open() {
+        assert!(begun.elapsed() < Duration::from_secs(30), "the file stays open");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_file_of_another_program_is_found_by_the_next_create() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    for _ in 0..3 {
+        let missing = bench.vfs.resolve_new(BY, &bench.root, &["new"]).await.unwrap();
+        assert!(missing.leaf.is_none());
+    }
+    std::fs::write(scratch.path().join("new"), "").unwrap();
+    assert!(bench.vfs.lookup(BY, &bench.root, "new").await.unwrap().is_some());
+    assert!(bench.vfs.resolve_new(BY, &bench.root, &["new"]).await.unwrap().leaf.is_some());
+}
+
+#[tokio::test]
+async fn a_new_file_stays_open_under_its_name() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let new = NewNode::new(FileKind::File, FileAttributes::NONE);
+    let made = bench.vfs.create_new(BY, &bench.root, "new", &new).await.unwrap();
+    // Not every file system can name a file later.
+    let Some(opened) = made.opened else { return };
+    assert_eq!(opened.key(), made.key);
+    opened.write_at(0, Bytes::from_static(b"data"), false).await.unwrap();
+    assert_eq!(std::fs::read(scratch.path().join("new")).unwrap(), b"data");
+}
+
+#[tokio::test]
+async fn links_are_shown_and_never_followed() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let target = Scratch::new();
+    std::fs::write(target.path().join("secret"), "secret").unwrap();
+    symlink(target.path(), scratch.path().join("out")).unwrap();
+    symlink(target.path().join("secret"), scratch.path().join("leaf")).unwrap();
+    let through = bench.vfs.resolve(BY, &bench.root, &["OUT", "secret"]).await;
+    // Targets on this host are not disclosed to clients.
+    assert_eq!(through, Err(VfsError::ReparsePointInPath { component: 0, point: None }));
+    let leaf = bench.vfs.resolve(BY, &bench.root, &["leaf"]).await.unwrap();
+    assert_eq!(leaf.reparse_point, None);
+    assert_eq!(leaf.leaf.as_ref().unwrap().stat.kind, FileKind::Symlink);
+    let opened = bench.open(&leaf.place().unwrap()).await;
+    assert_eq!(opened.read_at(0, 6).await, Err(VfsError::NotAFile));
+    assert_eq!(opened.reparse_point().await, Err(VfsError::AccessDenied));
+    let share = bench.vfs.root(BY, &VolumePath::parse("out").unwrap()).await;
+    assert_eq!(share, Err(VfsError::PathNotFound));
+}
+
+#[tokio::test]
+async fn a_link_can_be_looked_at_moved_and_removed() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    std::fs::write(scratch.path().join("file"), "content").unwrap();
+    symlink("file", scratch.path().join("link")).unwrap();
+    let found = bench.vfs.resolve(BY, &bench.root, &["LINK"]).await.unwrap();
+    let place = found.place().unwrap();
+    assert_eq!(found.reparse_point, link_to("file"));
+    let link = bench.open(&place).await;
+    assert_eq!(link.reparse_point().await, Ok(link_to("file")));
+    let write = FileTime(132_000_000_000_000_000);
+    link.set_times(SetTimes { write: Some(write), ..SetTimes::default() }).await.unwrap();
+    let stat = link.stat().await.unwrap();
+    assert_eq!((stat.times.write, stat.reparse_tag), (write, ReparseTag::SYMLINK));
+    assert_eq!((stat.attributes, stat.len), (FileAttributes::REPARSE_POINT, 0));
+    // No operation on the link reaches the file.
+    let refused = Err(VfsError::NotSupported);
+    assert_eq!(link.set_attributes(FileAttributes::HIDDEN).await, refused);
+    assert_eq!(link.set_attributes(FileAttributes::NORMAL).await, Ok(()));
+    assert_eq!(link.set_security(Bytes::new()).await, refused);
+    assert_eq!(link.set_extended_attribute("A", Bytes::new()).await, refused);
+    assert_eq!(link.set_reparse_point(None).await, refused);
+    assert_eq!(link.write_at(0, Bytes::new(), true).await, Err(VfsError::NotAFile));
+    assert_eq!((link.security().await, link.streams().await), (Ok(None), Ok(vec![])));
+    assert_eq!((link.sync().await, link.extended_attributes().await), (Ok(()), Ok(vec![])));
+    let from = named(&bench.root, "link", place.key);
+    bench.vfs.rename(BY, from, &bench.root, "moved", RenameMode::NeverReplace).await.unwrap();
+    bench.vfs.remove(BY, named(&bench.root, "moved", place.key)).await.unwrap();
+    assert_eq!(bench.names(&bench.root).await, ["file"]);
+    assert_eq!(std::fs::read(scratch.path().join("file")).unwrap(), b"content");
+}
+
+#[tokio::test]
+async fn unusual_names_can_be_listed_opened_and_removed() {
+    use std::os::unix::ffi::OsStrExt;
+    let (vfs, scratch) = volume();
+    for name in [&b"a:b"[..], b"a\\b", b"star*", b"dot.", b"\xff\xfe", b":stream", b"ok"] {
+        let path = scratch.path().join(std::ffi::OsStr::from_bytes(name));
+        std::fs::write(path, "").unwrap();
+    }
+    let pipe = scratch.path().join("pipe");
+    rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RUSR).unwrap();
+    let bench = Bench::new(vfs).await;
+    let names = bench.names(&bench.root).await;
+    let others = ["\u{ef3a}stream", "\u{efff}\u{effe}"];
+    let plain = ["a:b", "a\\b", "dot.", "ok", "pipe", "star*"];
+    assert_eq!(names, [&plain[..], &others].concat());
+    for name in names {
+        let found = bench.vfs.resolve(BY, &bench.root, &[&*told(&name)]).await.unwrap();
+        let place = found.place().unwrap();
+        assert_eq!(place.path.as_str(), name);
+        let gone = bench.vfs.remove(BY, named(&bench.root, &name, place.key)).await;
+        assert_eq!(gone, Ok(Removed::Gone));
+    }
+}
+
+#[tokio::test]
+async fn large_directories_are_listed_in_parts() {
+    let (vfs, scratch) = volume();
+    let count = 40_000;
+    for n in 0..count {
+        std::fs::write(scratch.path().join(format!("file-{n:06}")), "").unwrap();
+    }
+    let bench = Bench::new(vfs).await;
+    let open = bench.open_dir(&bench.root).await;
+    let mut after: Option<String> = None;
+    let mut seen = 0;
+    loop {
+        let batch = open.list(after.as_deref(), 9_999).await.unwrap();
+        for entry in &batch.entries {
+            assert_eq!(entry.name, format!("file-{seen:06}"));
+            seen += 1;
+        }
+        if batch.end {
+            break;
+        }
+        after = batch.entries.last().map(|entry| entry.name.clone());
+    }
+    assert_eq!(seen, count);
+}
+
+#[tokio::test]
+async fn listings_keep_no_more_names_than_there_is_room_for() {
+    let scratch = Scratch::new();
+    for n in 0..20_000 {
+        std::fs::write(scratch.path().join(format!("file-{n:06}")), "").unwrap();
+    }
+    let volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
+    let kept = volume.0.kept_names.clone();
+    let bench = Bench::new(Arc::new(volume)).await;
+    let mut begun = Vec::new();
+    for _ in 0..20 {
+        let open = bench.open_dir(&bench.root).await;
+        assert_eq!(open.list(None, 10).await.unwrap().entries.len(), 10);
+        assert!(kept.count() > 0 && kept.count() <= KEPT_SHORT_MAX, "{}", kept.count());
+        begun.push(open);
+    }
+    // Listings whose window was dropped continue all the same.
+    for open in begun {
+        let next = open.list(Some("file-000009"), 10).await.unwrap();
+        assert_eq!(next.entries[0].name, "file-000010");
+        let last = open.list(Some("file-010000"), 10_000).await.unwrap();
+        assert_eq!((last.entries.len(), last.end), (9_999, true));
+    }
+    assert_eq!(kept.count(), 0, "nothing is left of a listing that came to its end");
+}
+
+#[tokio::test]
+async fn two_volumes_over_one_tree_agree_on_keys() {
+    let (vfs, scratch) = volume();
+    let here = Bench::new(vfs).await;
+    let there = Bench::new(scratch.volume()).await;
+    let key = here.file(&here.root, "a", "shared").await;
+    assert_eq!(there.root, here.root);
+    assert_eq!(there.content(&there.root.child("a", key)).await, "shared");
+}
+
+#[tokio::test]
+async fn attributes_are_kept_the_way_samba_keeps_them() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let key = bench.file(&bench.root, "a", "").await;
+    let file = bench.open(&bench.root.child("a", key)).await;
+    file.set_attributes(FileAttributes::HIDDEN | FileAttributes::ARCHIVE).await.unwrap();
+    let opened = std::fs::File::open(scratch.path().join("a")).unwrap();
+    let value = Target::Open(opened.as_fd()).attribute(DOS_ATTRIBUTE).unwrap().unwrap();
+    assert_eq!(value.len(), 24 + 16, "ChangeTime follows");
+    assert_eq!(value[..16], [0, 0, 5, 0, 5, 0, 0, 0, 0x11, 0, 0, 0, 0x22, 0, 0, 0]);
+}
+
+#[tokio::test]
+async fn descriptors_are_closed() {
+    let (vfs, _scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let key = bench.file(&bench.root, "a", "x").await;
+    // Other tests open descriptors too: only what leads to this very file is counted.
+    let leads_here = |entry: std::io::Result<std::fs::DirEntry>| {
+        let to = std::fs::read_link(entry.unwrap().path());
+        to.is_ok_and(|to| to == _scratch.path().join("a"))
+    };
+    let count = || {
+        std::fs::read_dir("/proc/self/fd")
+            .unwrap()
+            .filter_map(|e| leads_here(e).then_some(()))
+            .count()
+    };
+    // The descriptor through which the file was written is closed by another thread.
+    let begun = tokio::time::Instant::now();
+    while count() > 0 {
+        assert!(begun.elapsed() < Duration::from_secs(30), "the file stays open");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let open = bench.open(&bench.root.child("a", key)).await;
+    assert_eq!(count(), 1);
+    drop(open);
+    for _ in 0..10 {
+        bench.content(&bench.root.child("a", key)).await;
+    }
+    assert_eq!(count(), 0);
+}
+
+#[tokio::test]
+async fn an_unusable_volume_is_refused_with_the_reason() {
+    let refused = LocalVolume::open(Path::new("/nonexistent/holdfast"), VolumeId(1));
+    assert!(refused.unwrap_err().to_string().contains("/nonexistent/holdfast"));
+    // A file system without attributes of users.
+    if let Err(refusal) = LocalVolume::open(Path::new("/proc"), VolumeId(1)) {
+        assert!(refusal.to_string().contains("staging folder"));
+    }
+}
+
+#[tokio::test]
+async fn long_paths_are_opened_in_pieces() {
+    let (vfs, _scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let mut dir = bench.root.clone();
+    let name = "d".repeat(200);
+    for _ in 0..30 {
+        dir = bench.dir(&dir, &name).await;
+    }
+    assert!(dir.path.as_str().len() > 6000);
+    let key = bench.file(&dir, "a", "deep").await;
+    assert_eq!(bench.content(&dir.child("a", key)).await, "deep");
+    let path = vec![name.as_str(); 30];
+    let found = bench.vfs.resolve(BY, &bench.root, &path).await.unwrap();
+    assert_eq!(found.leaf.unwrap().stat.key, dir.key);
+}
+
+/// One client writes block after block at the end of the file, while another client appends.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_append_never_covers_what_was_written_a_moment_before() {
+    const BLOCK: usize = 32;
+    const BLOCKS: u64 = 50_000;
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let key = bench.file(&bench.root, "a", "").await;
+    let place = bench.root.child("a", key);
+    let (writing, appending) = (bench.open(&place).await, bench.open(&place).await);
+    let writer = tokio::spawn(async move {
+        for number in 0..BLOCKS {
+            let block = Bytes::from_static(&[b'w'; BLOCK]);
+            writing.write_at(number * BLOCK as u64, block, false).await.unwrap();
+        }
+    });
+    let mut appended = 0;
+    while !writer.is_finished() {
+        let end = appending.stat().await.unwrap().len;
+        match appending.append_at(end, Bytes::from_static(b"a"), false).await {
+            Ok(_) => appended += 1,
+            Err(error) => assert_eq!(error, VfsError::EndMoved),
+        }
+    }
+    writer.await.unwrap();
+    assert!(appended > 100, "{appended}");
+    // Data that was appended within the range of a block was there first, and the block has overwritten it.
+    let content = std::fs::read(scratch.path().join("a")).unwrap();
+    let covered = content[..BLOCKS as usize * BLOCK].iter().filter(|byte| **byte != b'w').count();
+    assert_eq!(covered, 0, "of {appended} appends so many covered what had been written");
+}
+
+#[tokio::test]
+async fn streams_are_kept_the_way_samba_keeps_them() {
+    let (vfs, scratch) = volume();
+    std::fs::write(scratch.path().join("f"), "").unwrap();
+    let opened = std::fs::File::open(scratch.path().join("f")).unwrap();
+    let target = Target::Open(opened.as_fd());
+    let attribute = "user.DosStream.Zone.Identifier:$DATA";
+    let value = |attribute| target.attribute(attribute).unwrap();
+    target.set_attribute(attribute, b"[Zone]\0", XattrFlags::empty()).unwrap();
+    // Samba can spread a stream over several attributes.
+    target.set_attribute("user.DosStream.b:$DATA", b"one \x01", XattrFlags::empty()).unwrap();
+    target.set_attribute("user.DosStreamExt.1.b:$DATA", b"two", XattrFlags::empty()).unwrap();
+    let bench = Bench::new(vfs).await;
+    let file = bench.root.child_dir("f", bench.key(&bench.root, "f").await.unwrap());
+    let found = bench.key(&file, ":zone.identifier").await.unwrap();
+    let place = file.child(":Zone.Identifier", found);
+    assert_eq!(bench.content(&place).await, "[Zone]");
+    let stream = bench.open(&place).await;
+    stream.write_at(6, Bytes::from_static(b"!"), true).await.unwrap();
+    assert_eq!(value(attribute).as_deref(), Some(&b"[Zone]!\0"[..]));
+    let spread = file.child(":b", bench.key(&file, ":b").await.unwrap());
+    assert_eq!(bench.content(&spread).await, "one two");
+    bench.open(&spread).await.set_len(3).await.unwrap();
+    assert_eq!(value("user.DosStream.b:$DATA").as_deref(), Some(&b"one\0"[..]));
+    assert_eq!(value("user.DosStreamExt.1.b:$DATA"), None);
+    assert_eq!(stream.extended_attributes().await, Ok(vec![]));
+}
+
+#[tokio::test]
+async fn nothing_is_left_of_a_large_stream() {
+    let (vfs, scratch) = volume();
+    let bench = Bench::new(vfs).await;
+    let apart = || {
+        let Ok(folders) = std::fs::read_dir(scratch.path().join(STREAMS_FOLDER)) else { return 0 };
+        folders.map(|folder| 1 + std::fs::read_dir(folder.unwrap().path()).unwrap().count()).sum()
+    };
+    let file = async |name: &str| {
+        let key = bench.file(&bench.root, name, "").await;
+        let file = bench.root.child_dir(name, key);
+        for stream in [":a", ":b"] {
+            let key = bench.vfs.create_stream(BY, &file, stream, None).await.unwrap();
+            let open = bench.open(&file.child(stream, key)).await;
+            open.write_at(0, Bytes::from(vec![7; 4000]), false).await.unwrap();
+        }
+        file
+    };
+    let (f, g) = (file("f").await, file("g").await);
+    assert_eq!(apart(), 6);
+    let stream = bench.key(&f, ":a").await.unwrap();
+    bench.vfs.remove(BY, named(&f, ":a", stream)).await.unwrap();
+    assert_eq!(apart(), 5);
+    let (from, over) = (named(&bench.root, "f", f.key), RenameMode::Replace(g.key));
+    bench.vfs.rename(BY, from, &bench.root, "g", over).await.unwrap();
+    assert_eq!(apart(), 2);
+    // A pointer that was copied from another file leads to no content here.
+    let copy = std::fs::File::create(scratch.path().join("copy")).unwrap();
+    let original = std::fs::File::open(scratch.path().join("g")).unwrap();
+    let attribute = "user.DosStream.b:$DATA";
+    let value = Target::Open(original.as_fd()).attribute(attribute).unwrap().unwrap();
+    Target::Open(copy.as_fd()).set_attribute(attribute, &value, XattrFlags::empty()).unwrap();
+    let copy = bench.root.child_dir("copy", bench.key(&bench.root, "copy").await.unwrap());
+    assert_eq!(bench.key(&copy, ":b").await, None);
+    bench.vfs.create_stream(BY, &copy, ":b", None).await.unwrap();
+    // A file that still has another name keeps its streams.
+    std::fs::hard_link(scratch.path().join("g"), scratch.path().join("h")).unwrap();
+    bench.vfs.remove(BY, named(&bench.root, "g", f.key)).await.unwrap();
+    assert_eq!(apart(), 2);
+    bench.vfs.remove(BY, named(&bench.root, "h", f.key)).await.unwrap();
+    assert_eq!(apart(), 0);
+    // The node that renamed the file failed right after. It is unknown whether the replaced file has another name.
+    let (from, over) = (file("from").await, file("over").await);
+    std::fs::rename(scratch.path().join("from"), scratch.path().join("over")).unwrap();
+    let (what, mode) = (named(&bench.root, "from", from.key), RenameMode::Replace(over.key));
+    let again = bench.vfs.rename(BY, what, &bench.root, "over", mode).await;
+    assert_eq!((again, apart()), (Ok(Renamed::AlreadyThere), 6));
+}
+
+#[tokio::test]
+async fn either_lock_of_another_node_marks_a_directory_as_in_use() {
+    let scratch = Scratch::new();
+    let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
+    Arc::get_mut(&mut volume.0).unwrap().pool.patience = Duration::from_millis(100);
+    let bench = Bench::new(Arc::new(volume)).await;
+    let directory = bench.dir(&bench.root, "d").await;
+    bench.vfs.create_stream(BY, &directory, ":a", None).await.unwrap();
+    let own_files = std::fs::read_dir(scratch.path().join(".holdfast")).unwrap().flatten();
+    let mut locks = own_files.filter(|file| file.file_name().to_string_lossy().contains("lock"));
+    let lock_file = locks.next().expect("a lock file").path();
+    // Nodes of older versions lock the directory alone.
+    for (path, name) in [(lock_file, ":b"), (scratch.path().join("d"), ":c")] {
+        let other = std::fs::File::open(path).unwrap();
+        flock(&other, FlockOperation::LockExclusive).unwrap();
+        let made = bench.vfs.create_stream(BY, &directory, name, None).await;
+        assert_eq!(made, Err(VfsError::Locked), "{name}");
+        // A child process that another test starts just now has a copy of the descriptor.
+        flock(&other, FlockOperation::Unlock).unwrap();
+        assert!(bench.vfs.create_stream(BY, &directory, name, None).await.is_ok(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_another_process_has_locked_is_in_use() {
+    let scratch = Scratch::new();
+    let mut volume = LocalVolume::open(scratch.path(), VolumeId(7)).unwrap();
+    Arc::get_mut(&mut volume.0).unwrap().pool.patience = Duration::from_millis(10);
+    let bench = Bench::new(Arc::new(volume)).await;
+    let key = bench.file(&bench.root, "a", "a").await;
+    let file = bench.root.child_dir("a", key);
+    bench.vfs.create_stream(BY, &file, ":a", None).await.unwrap();
+    let open = bench.open(&file.place()).await;
+    let other = std::fs::File::open(scratch.path().join("a")).unwrap();
+    flock(&other, FlockOperation::LockShared).unwrap();
+    let appended = open.append_at(1, Bytes::from_static(b"b"), false).await;
+    assert_eq!(appended, Err(VfsError::Locked));
+    let made = bench.vfs.create_stream(BY, &file, ":b", None).await;
+    assert_eq!(made, Err(VfsError::Locked));
+    let what = Overwrite {
+        attributes: FileAttributes::NONE,
+        supersede: false,
+        allocation: 0,
+        attributes_extended: Vec::new(),
+        streams_in_use: Vec::new(),
+        stable: false,
+    };
+    assert_eq!(open.overwrite(&what).await, Err(VfsError::Locked));
+    assert_eq!(bench.content(&file.place()).await, "a");
+    flock(&other, FlockOperation::Unlock).unwrap();
+    assert_eq!(open.append_at(1, Bytes::from_static(b"b"), false).await, Ok(1));
+}

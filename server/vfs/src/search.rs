@@ -1,0 +1,122 @@
+//! Search among all names of a directory for the one that a client means, if no name matches exactly.
+
+use holdfast_proto::types::FoldedName;
+
+use super::short_names::{is_short_name_of, may_be_short_name};
+use super::{foreign_names, is_stream};
+
+/// True if a client that asks for `asked` may mean the storage's `name`.
+pub fn may_mean(asked: &str, name: &str) -> bool {
+    let mut search = Search::new(asked);
+    search.see(name);
+    search.found().is_some()
+}
+
+/// A search for one name. It is given every name of the directory. Its result does not depend on their order.
+#[derive(Debug)]
+pub(super) struct Search<'a> {
+    asked: &'a str,
+    is_ascii: bool,
+    /// The name without case.
+    folded: FoldedName,
+    /// The folded name of the storage for which `asked` may stand ([`foreign_names`]).
+    foreign: Option<FoldedName>,
+    may_be_short: bool,
+    spelt: Option<String>,
+    spelt_foreign: Option<String>,
+    short: Option<String>,
+    /// Several names have `asked` as their short name, so that it denotes none of them.
+    is_ambiguous: bool,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(asked: &'a str) -> Search<'a> {
+        Search {
+            asked,
+            is_ascii: asked.is_ascii(),
+            folded: FoldedName::new(asked),
+            foreign: foreign_names::meant(asked).map(|meant| FoldedName::new(&meant)),
+            may_be_short: may_be_short_name(asked),
+            spelt: None,
+            spelt_foreign: None,
+            short: None,
+            is_ambiguous: false,
+        }
+    }
+
+    /// The folded names that match, the preferred one first.
+    pub(super) fn folded(&self) -> impl Iterator<Item = &FoldedName> {
+        [Some(&self.folded), self.foreign.as_ref()].into_iter().flatten()
+    }
+
+    /// True if `asked` may be a short name. Only all names of the directory can then show that none matches.
+    pub(super) fn may_be_short(&self) -> bool {
+        self.may_be_short
+    }
+
+    /// Compares one name of the directory.
+    pub(super) fn see(&mut self, name: &str) {
+        // Fast path: ASCII names need no folding.
+        if self.is_ascii && name.is_ascii() {
+            if name.eq_ignore_ascii_case(self.asked) {
+                keep_first(&mut self.spelt, name);
+            }
+        } else {
+            let folded = FoldedName::new(name);
+            if folded == self.folded {
+                keep_first(&mut self.spelt, name);
+            } else if self.foreign.as_ref() == Some(&folded) {
+                keep_first(&mut self.spelt_foreign, name);
+            }
+        }
+        if self.may_be_short && !is_stream(name) && is_short_name_of(self.asked, name) {
+            self.is_ambiguous |= self.short.is_some();
+            self.short = Some(name.to_owned());
+        }
+    }
+
+    /// The name that matches. A name that differs by case alone comes first, then one with replaced
+    /// characters, then one with this short name.
+    pub(super) fn found(self) -> Option<String> {
+        let short = self.short.filter(|_| !self.is_ambiguous);
+        self.spelt.or(self.spelt_foreign).or(short)
+    }
+}
+
+/// Of several names that differ by case alone, keeps the first in order, so that all nodes choose
+/// the same. Only programs other than Holdfast can create such names.
+fn keep_first(found: &mut Option<String>, name: &str) {
+    if found.as_deref().is_none_or(|other| name < other) {
+        *found = Some(name.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::short_names::short_name;
+
+    fn find(asked: &str, names: &[&str]) -> Option<String> {
+        let mut search = Search::new(asked);
+        names.iter().for_each(|name| search.see(name));
+        search.found()
+    }
+
+    #[test]
+    fn a_case_insensitive_match_precedes_a_translated_one() {
+        assert_eq!(find("FOO", &["Foo", "fOO", "bar"]).as_deref(), Some("Foo"));
+        assert_eq!(find("STRASSE", &["Straße"]), None);
+        assert_eq!(find("1\u{F022}A", &["1:a", "1:b"]).as_deref(), Some("1:a"));
+        assert_eq!(find("1\u{F022}A", &["1:a", "1\u{F022}a"]).as_deref(), Some("1\u{F022}a"));
+    }
+
+    #[test]
+    fn a_short_name_denotes_one_file_or_none() {
+        let long = "Annual report.docx";
+        let short = short_name(long).expect("a short name");
+        assert_eq!(find(&short.to_lowercase(), &["a", long, ".", ".."]).as_deref(), Some(long));
+        assert_eq!(find(&short, &[long, &short]), Some(short.clone()), "a name of its own");
+        assert_eq!(find(&short, &[long, "ANNUAL report.docx"]), None, "of two");
+        assert_eq!(find(&short, &["Annual repost.docx"]), None);
+    }
+}
