@@ -9,10 +9,8 @@ pub mod admin;
 pub mod auth;
 #[cfg(not(madsim))]
 pub mod cli;
-pub mod config;
 pub mod doctor;
 pub mod framing;
-pub mod host;
 pub mod limits;
 pub mod metrics;
 pub mod node;

@@ -168,10 +168,10 @@ mod tests {
     use std::sync::Arc;
 
     use holdfast_cluster::command::ClientPath;
+    use holdfast_host::addresses::frames::HardwareAddress;
+    use holdfast_host::addresses::{AddressPort, AddressSearch};
 
     use super::*;
-    use crate::host::addresses::frames::HardwareAddress;
-    use crate::host::addresses::{AddressPort, AddressSearch};
     use crate::smb::testing;
     use crate::tasks::address_keeper::AddressKeeper;
 

@@ -5,10 +5,10 @@ mod actor;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::State;
+use holdfast_host::audit::AuditKind;
 use tonic::Status;
 
 use super::pb;
-use crate::host::audit::AuditKind;
 pub use act::{Act, ActOutcome};
 pub use actor::Actor;
 pub(super) use actor::WithActor;

@@ -5,6 +5,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use holdfast_cluster::ports::{Clock, Random};
+use holdfast_host::clock::HostClock;
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::auth::kerberos_keys::kerberos_keys;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use tonic::transport::{Channel, Endpoint};
@@ -14,9 +17,6 @@ use super::pb;
 use super::pb::admin_client::AdminClient as Stub;
 use super::reading::ago;
 use super::socket::{AdminSocket, MESSAGE_MAX};
-use crate::host::clock::HostClock;
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 
 /// Longer than the node itself waits for a quorum.
 const ANSWER_WAIT: Duration = Duration::from_secs(30);
@@ -499,8 +499,9 @@ fn unreached(folder: &NodeFolder, error: &(dyn std::error::Error + 'static)) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use tempfile::TempDir;
+
+    use super::*;
 
     #[test]
     fn an_answer_without_a_quorum_shows_its_age() {

@@ -10,6 +10,7 @@ use holdfast_cluster::members::Member;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
+use holdfast_host::fence::FenceLog;
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::NodeId;
 use tonic::Status;
@@ -18,7 +19,6 @@ use super::pb;
 use super::refusals::unanswered;
 use super::status::{awaited, failure_of, proof_of};
 use crate::doctor::answering;
-use crate::host::fence::FenceLog;
 
 /// Timeout of one request to the node. The draining command repeats it.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);

@@ -8,12 +8,12 @@ use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::StartingView;
 use holdfast_cluster::state::State;
+use holdfast_host::certificates::date;
 use tokio::time::timeout;
 use tonic::Status;
 
 use super::refusals::unanswered;
 use super::service::Membership;
-use crate::host::certificates::date;
 
 /// How long a read waits for the leader before it returns what this node knows.
 const LEADER_WAIT: Duration = Duration::from_secs(3);

@@ -14,6 +14,8 @@ use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_host::certificates::Validity;
+use holdfast_host::fence::FenceLog;
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::VolumePath;
 use parking_lot::Mutex;
@@ -34,8 +36,6 @@ use super::{
 };
 use crate::auth::user_sid;
 use crate::doctor::network::PathLimits;
-use crate::host::certificates::Validity;
-use crate::host::fence::FenceLog;
 use crate::metrics::Counts;
 use crate::node::open_files::SuspectedHolders;
 use crate::node::{Node, open_files};

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::stream;
+use holdfast_host::folder::NodeFolder;
 use tokio::net::UnixListener;
 
 use super::audit::WithActor;
 use super::pb::admin_server::AdminServer;
 use super::service::AdminService;
-use crate::host::folder::NodeFolder;
 
 /// The longest path that fits into the address of a Unix socket.
 const ADDRESS_MAX: usize = 107;

@@ -7,6 +7,7 @@ use holdfast_cluster::command::{FenceProof, NodeIdentity, VolumeTrouble};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
+use holdfast_host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::{NodeId, VolumeId};
 
@@ -14,7 +15,6 @@ use super::pb::fencing::Means;
 use super::pb::node::Standing;
 use super::service::{NodeView, VolumesView};
 use super::{addresses, pb};
-use crate::host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
 use crate::node::{Node, storage_health};
 
 /// Delegated directories of one node that the status names.

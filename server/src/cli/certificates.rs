@@ -6,6 +6,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use holdfast_cluster::ports::Clock;
+use holdfast_host::certificates::{
+    AUTHORITY_DAYS, Authority, CertificateFolder, Described, NODE_DAYS, date, describe,
+};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
 
 use super::argument_values::{days, new_node};
@@ -13,12 +19,6 @@ use super::cluster::{new_cluster_id, parse_id};
 use super::json::Json;
 use super::node_selector::{ConfigFile, done};
 use super::{CommandResult, token};
-use crate::config::NodeConfig;
-use crate::host::certificates::{
-    AUTHORITY_DAYS, Authority, CertificateFolder, Described, NODE_DAYS, date, describe,
-};
-use crate::host::clock::HostClock;
-use crate::host::random::HostRandom;
 
 /// Introduction of `holdfast cluster certificates --help`.
 pub const LONG_ABOUT: &str = "Create and replace the certificates with which nodes authenticate each other.\n\n\

@@ -4,6 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
 use holdfast_cluster::ports::Random;
+use holdfast_host::certificates::{Authority, CertificateFolder, NODE_DAYS};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::{Beginning, NodeFolder, make_private_folder_like};
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::Guid;
 
 use super::argument_values::volume;
@@ -14,11 +19,6 @@ use super::node_selector::{ConfigFile, NodeSelector, done};
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportArguments, ImportArguments};
 use super::{CommandResult, block_on, token};
-use crate::config::NodeConfig;
-use crate::host::certificates::{Authority, CertificateFolder, NODE_DAYS};
-use crate::host::clock::HostClock;
-use crate::host::folder::{Beginning, NodeFolder, make_private_folder_like};
-use crate::host::random::HostRandom;
 
 /// Commands for a cluster as a whole.
 #[derive(Subcommand)]
@@ -324,8 +324,9 @@ fn parse_name(text: &str) -> Result<String, String> {
 mod tests {
     use std::fs;
 
-    use super::*;
     use tempfile::TempDir;
+
+    use super::*;
 
     const CLUSTER: Guid = Guid([7; 16]);
 

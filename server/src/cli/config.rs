@@ -5,12 +5,12 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use holdfast_host::certificates::CertificateFolder;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::fence::{FenceContext, NodeFencer};
 
 use super::node_selector::{ConfigFile, done};
 use super::{CommandResult, block_on};
-use crate::config::NodeConfig;
-use crate::host::certificates::CertificateFolder;
-use crate::host::fence::{FenceContext, NodeFencer};
 
 /// Commands for settings files.
 #[derive(Subcommand)]

@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::NodeFolder;
 use tokio::time::sleep;
 
 use super::json::Json;
 use super::node_selector::ConfigFile;
 use crate::admin::{AdminClient, AdminError, finding_from_wire, pb};
 use crate::cli::dev;
-use crate::config::NodeConfig;
 use crate::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
-use crate::host::clock::HostClock;
-use crate::host::folder::NodeFolder;
 use progress::ProgressPrinter;
 
 /// How often the node is asked what its examination is doing.

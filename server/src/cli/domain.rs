@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use holdfast_cluster::ports::Random;
+use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use tokio::time::Instant;
 
@@ -17,7 +18,6 @@ use super::json::Json;
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on, password};
 use crate::admin::{AdminClient, pb};
-use crate::host::random::HostRandom;
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
 const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);

@@ -4,14 +4,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::certificates::{ENDS_SOON, date};
+use holdfast_host::clock::HostClock;
 
 use super::block_on;
 use super::node_selector::NodeSelector;
 use super::status_warnings::reported_troubles;
 use crate::admin::pb::node::Standing;
 use crate::admin::{AdminClient, pb};
-use crate::host::certificates::{ENDS_SOON, date};
-use crate::host::clock::HostClock;
 
 /// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.
 const DOMAIN_CHECK_WAIT: Duration = Duration::from_secs(6);

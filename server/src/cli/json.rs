@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::host::audit::write_json_text;
+use holdfast_host::audit::write_json_text;
 
 /// A JSON value.
 pub enum Json {

@@ -5,7 +5,6 @@ mod announce;
 mod argument_values;
 mod audit;
 mod bench;
-mod broken_pipe;
 mod certificates;
 #[cfg(not(madsim))]
 mod chaos;
@@ -59,11 +58,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use holdfast_host::broken_pipe::end_with_the_reader;
 
 /// Result of a command. [`main`] prints the error, if there is one.
 pub type CommandResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-pub use broken_pipe::end_with_the_reader;
 pub use cluster::{DEFAULT_NAME, new_cluster_id};
 pub use password::check as check_password;
 

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
 use tokio::time::sleep;
-
-use crate::host::clock::HostClock;
 
 /// How often the state of the operation is requested.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -7,6 +7,11 @@ use clap::Args;
 use holdfast_cluster::ports::{Clock, Random};
 use holdfast_cluster::raft::Survivor;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
+use holdfast_host::audit::{self, AuditKind};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::{FolderLock, NodeFolder, hand_over};
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use holdfast_vfs::local::VolumeMark;
 
@@ -14,11 +19,6 @@ use super::CommandResult;
 use super::confirmation::confirm;
 use super::node_selector::{ConfigFile, done};
 use crate::admin::{Act, ActOutcome, Actor, ago, moment};
-use crate::config::NodeConfig;
-use crate::host::audit::{self, AuditKind};
-use crate::host::clock::HostClock;
-use crate::host::folder::{FolderLock, NodeFolder, hand_over};
-use crate::host::random::HostRandom;
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\
     A cluster decides nothing while half of its nodes or more are away. If their data directories still exist, start \

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_host::folder::write_whole;
 use holdfast_input::SizeLimit;
 
 use super::CommandResult;
@@ -10,7 +11,6 @@ use super::confirmation::confirm;
 use super::node_selector::{NodeSelector, done};
 use crate::admin::pb;
 use crate::admin::pb::import_step::Kind;
-use crate::host::folder::write_whole;
 
 pub const EXPORT: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
 
 use super::json::Json;
@@ -11,7 +12,6 @@ use super::share::TIMED_RISK;
 use super::{CommandResult, address, block_on, fencing, status_warnings};
 use crate::admin::pb;
 use crate::admin::pb::node::Standing;
-use crate::host::clock::HostClock;
 
 /// What to show.
 #[derive(Args)]

@@ -8,6 +8,13 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_cluster::raft::fetch_parcel;
+use holdfast_host::certificates::{
+    Authority, CertificateFolder, NODE_DAYS, ParcelFolder, Token, describe,
+};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
 use zeroize::Zeroizing;
@@ -16,13 +23,6 @@ use super::CommandResult;
 use super::argument_values::{days, hours, new_node};
 use super::certificates::bearer;
 use super::node_selector::ConfigFile;
-use crate::config::NodeConfig;
-use crate::host::certificates::{
-    Authority, CertificateFolder, NODE_DAYS, ParcelFolder, Token, describe,
-};
-use crate::host::clock::HostClock;
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]

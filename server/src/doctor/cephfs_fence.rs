@@ -1,9 +1,10 @@
 //! Tests the built-in fence for CephFS with a trial client, before a node depends on it.
 
+use holdfast_host::config::NodeConfig;
+use holdfast_host::fence::{FenceContext, fence_trial_client};
+
 use super::Finding;
 use super::finding::millis;
-use crate::config::NodeConfig;
-use crate::host::fence::{FenceContext, fence_trial_client};
 
 /// One finding for each volume that has this fence.
 pub async fn examine(config: &NodeConfig) -> Vec<Finding> {

@@ -110,9 +110,10 @@ fn judge_wall(figures: &ClockFigures) -> Finding {
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
+    use holdfast_host::clock::HostClock;
+
     use super::super::finding::{Level, verdict};
     use super::*;
-    use crate::host::clock::HostClock;
     use crate::smb::testing::StillClock;
 
     fn good() -> ClockFigures {

@@ -6,6 +6,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use holdfast_cluster::disk::{Disk, LocalDisk};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::{NodeFolder, lacks_mark};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::name_rules::TRIAL_FOLDER;
@@ -14,9 +17,6 @@ use holdfast_vfs::{Issuer, Vfs};
 use super::filesystem::{self, Mount};
 use super::sync::{self, SyncLimits};
 use super::{Finding, Level, clock, mac_metadata, space};
-use crate::config::NodeConfig;
-use crate::host::clock::HostClock;
-use crate::host::folder::{NodeFolder, lacks_mark};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
 

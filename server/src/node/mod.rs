@@ -28,6 +28,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use holdfast_cluster::command::{ClientPath, NtlmRule};
+use holdfast_host::addresses::{Interface, NodeAddresses};
+use holdfast_host::audit::{AuditEvent, AuditKind, AuditLog};
 use holdfast_proto::types::{ClientGuid, SessionId, VolumeId};
 use holdfast_vfs::Issuer;
 use parking_lot::Mutex;
@@ -36,8 +38,6 @@ use crate::auth::{
     DomainNames, DomainPasswords, DomainQuestion, HostUsers, Kerberos, NameServiceError, Offer,
     UnixIds,
 };
-use crate::host::addresses::{Interface, NodeAddresses};
-use crate::host::audit::{AuditEvent, AuditKind, AuditLog};
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::node::active_work::ActiveWork;

@@ -11,11 +11,11 @@ use holdfast_cluster::command::{VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::limits;
+use holdfast_host::config::StorageTimers;
 use holdfast_proto::types::VolumeId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::config::StorageTimers;
 use crate::node::Node;
 
 /// An operation or a probe that takes longer than this waits for the storage.

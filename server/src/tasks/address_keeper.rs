@@ -16,10 +16,10 @@ use holdfast_cluster::command::{ClientPath, Command};
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::{Destination, State};
+use holdfast_host::addresses::{AddressPort, LIFETIME};
 use tokio::task::{JoinHandle, yield_now};
 use tracing::{info, warn};
 
-use crate::host::addresses::{AddressPort, LIFETIME};
 use crate::node::Node;
 use crate::smb::transport::{Listener, bind_before};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::Keytab;
+use holdfast_host::folder::{NodeFolder, with_path, write_whole};
 use tracing::{error, info, warn};
 
 use crate::auth::{SystemKerberos, keytab};
-use crate::host::folder::{NodeFolder, with_path, write_whole};
 use crate::node::Node;
 
 /// How often the replicated state is compared. Until then, a node that has not seen a new key refuses its tickets.

@@ -10,9 +10,9 @@ use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::raft::{self, Effects};
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::sometimes;
+use holdfast_host::addresses::AddressPort;
 use tokio::task::JoinHandle;
 
-use crate::host::addresses::AddressPort;
 use crate::node::{Node, service};
 use crate::smb::transport::Listener;
 use crate::tasks::address_keeper::AddressKeeper;

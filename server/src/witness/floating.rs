@@ -6,12 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_host::config::WitnessSettings;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::Shared;
 use super::listener::{Listener, ListenerRole};
-use crate::config::WitnessSettings;
 
 /// How often the listeners are compared with the addresses that the node holds.
 const SCAN_INTERVAL: Duration = Duration::from_millis(100);

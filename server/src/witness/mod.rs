@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::signal::Signal;
+use holdfast_host::config::WitnessSettings;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::config::WitnessSettings;
 use crate::limits;
 use crate::node::Node;
 use listener::{Listener, ListenerRole};

@@ -23,7 +23,7 @@ mod worker_process;
 use std::process::ExitCode;
 
 use clap::Parser;
-use holdfast_server::cli::end_with_the_reader;
+use holdfast_host::broken_pipe::end_with_the_reader;
 
 use crate::report::exit;
 use arguments::{Arguments, What};

@@ -23,8 +23,8 @@ use std::time::Duration;
 use holdfast_cluster::command::Timers;
 use holdfast_cluster::disk::sim::{SimLatency, SimRandom};
 use holdfast_cluster::planted::PlantedBug;
+use holdfast_host::config::Timers as Elections;
 use holdfast_proto::types::VolumeId;
-use holdfast_server::config::Timers as Elections;
 use serde::{Deserialize, Serialize};
 
 pub use extras::{Extras, Role};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use holdfast_cluster::disk::sim::SimRandom;
 use holdfast_cluster::gap::Gap;
-use holdfast_server::config::Timers as Elections;
+use holdfast_host::config::Timers as Elections;
 
 use super::extras::{LONG, after, millis};
 use super::{Effect, Fault, Fencing, GapFreeze, ONE_KIND, Plan, ReplyFault, Role};

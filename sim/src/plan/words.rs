@@ -8,7 +8,7 @@ use std::time::Duration;
 use holdfast_cluster::command::Timers;
 use holdfast_cluster::disk::sim::SimLatency;
 use holdfast_cluster::planted::PlantedBug;
-use holdfast_server::config::{StorageTimers, Timers as Elections};
+use holdfast_host::config::{StorageTimers, Timers as Elections};
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -12,8 +12,8 @@ use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{
     Folder, Founding, Node as Member, NodeConfig, PeerSecurity, Ports, Snapshots,
 };
+use holdfast_host::fence::watchdog;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
-use holdfast_server::host::fence::watchdog;
 use holdfast_server::node::Node;
 use holdfast_server::tasks::incarnation::Incarnation;
 use holdfast_server::tasks::peer_responder::PeerResponder;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings};
 use holdfast_cluster::state::State;
+use holdfast_host::audit::{AuditEvent, AuditKind, AuditRecord};
 use holdfast_proto::types::{AccessMask, SessionId, Sid};
 
 use super::actor::Actor;
@@ -12,7 +13,6 @@ use super::{event_of, names_of};
 use crate::access::{SHARE_CHANGE, SHARE_READ};
 use crate::admin::share_access::Names;
 use crate::admin::{files, pb, settings};
-use crate::host::audit::{AuditEvent, AuditKind, AuditRecord};
 use crate::node::Node;
 
 /// One administrative act. Empty texts are left out of the log.

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::audit::{self, AuditKind};
+use holdfast_host::clock::HostClock;
 use tonic::{Code, Status};
 
 use super::AdminService;
 use crate::admin::audit::{Act, ActOutcome, Actor};
-use crate::host::audit::{self, AuditKind};
-use crate::host::clock::HostClock;
 
 /// The process id of a command that repeats its request until an act is complete, and that act.
 pub(super) type RepeatedAct = (Option<i32>, &'static str, String);

@@ -8,6 +8,8 @@ use std::time::Duration;
 use holdfast_client::connection::{Connection, Leases, Watcher};
 use holdfast_client::{Exchange, LoggedOn, Logon, LogonError, LogonStep, Offer, Patience};
 use holdfast_cluster::ports::{Clock, Random as _};
+use holdfast_host::clock::HostClock;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::crypto::Cipher;
 use holdfast_proto::msg::create::{LeaseContext, LeaseV2};
 use holdfast_proto::msg::{
@@ -23,8 +25,6 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::cli::share_address::Server;
-use crate::host::clock::HostClock;
-use crate::host::random::HostRandom;
 
 /// Time limit for a connection, and for the first response.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, decode_listing};
 use holdfast_proto::msg::query_directory::{QueryDirectoryFlags, QueryDirectoryRequest};
 use holdfast_proto::msg::{CreateRequest, Response};
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use super::client::{Client, RequestError, and_close, creating, deleting, opening};
 use super::load;
 use super::opens::KEPT_MILLIS;
-use crate::host::random::HostRandom;
 
 /// Output buffer of a listing, as Windows requests it.
 const LISTING_BYTES: u32 = 64 << 10;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::Opcode;
 use holdfast_proto::msg::{FlushRequest, ReadRequest, Response, WriteRequest};
 use holdfast_proto::types::{FileId, LeaseKey};
@@ -16,7 +17,6 @@ use super::client::{Client, RequestError, creating, new_guid};
 use super::load::{each, repeat};
 use super::measurement::{Bench, Clients, Figures, Measured};
 use crate::cli::stop_signal::Stop;
-use crate::host::random::HostRandom;
 
 /// Requests that a client has on the way at the same time, as clients do when they copy a file.
 const DEPTH: usize = 4;

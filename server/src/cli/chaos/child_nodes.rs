@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_host::fence::{Process, Signal};
+use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -17,8 +19,6 @@ use crate::admin::{AdminClient, pb};
 use crate::cli::dev::layout::Layout;
 use crate::cli::dev::readiness::{self, Settled};
 use crate::cli::dev::supervisor::Processes;
-use crate::host::fence::{Process, Signal};
-use crate::host::folder::NodeFolder;
 
 /// Time limit for a node to end after a signal.
 const END_LIMIT: Duration = Duration::from_secs(10);

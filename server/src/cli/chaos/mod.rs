@@ -34,15 +34,15 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::config::NODES_MAX;
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use tokio::time::Instant;
 
 use super::dev::StopSignals;
 use super::dev::screen::quoted;
 use super::node_selector::RunningNode;
 use super::{CommandResult, argument_values};
-use crate::config::NODES_MAX;
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 use fault::Fault;
 use live::{Board, LivePage};
 use nodes::Error;

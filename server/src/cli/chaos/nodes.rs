@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
 
 use super::fault::Fault;
 use super::timeline::Event;
 use crate::cli::dev::readiness::Settled;
-use crate::host::folder::NodeFolder;
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 

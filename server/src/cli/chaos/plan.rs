@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
+use holdfast_host::config::NODES_MAX;
 use holdfast_input::SizeLimit;
 use holdfast_proto::types::NodeId;
 use toml::Spanned;
@@ -17,7 +18,6 @@ use super::random::Random;
 use super::schedule::draw_moment;
 use super::spelling;
 use super::strike::{Begin, Strike, Target};
-use crate::config::NODES_MAX;
 
 /// A plan with every kind of setting.
 pub const EXAMPLE: &str = include_str!("example.toml");

@@ -12,10 +12,9 @@ use std::process::{Child, Command};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_host::fence::{Process, Signal};
 use rustix::process::{Pid, kill_process_group};
 use tokio::time::{sleep, timeout};
-
-use crate::host::fence::{Process, Signal};
 
 /// The environment variable whose value identifies one run of a command.
 const TAG_VARIABLE: &str = "HOLDFAST_CHAOS_RUN";

@@ -8,12 +8,12 @@ use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use holdfast_host::fence::Process;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::timeout;
 
 use super::process_tree::ProcessTree;
-use crate::host::fence::Process;
 
 /// Bytes at the end of the output that are kept.
 const OUTPUT_MAX: usize = 16 << 10;

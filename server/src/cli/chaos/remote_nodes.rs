@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt;
@@ -19,7 +20,6 @@ use super::timeline::{Event, Timeline};
 use crate::admin::pb::fault_target::Answer;
 use crate::admin::{AdminClient, AdminError, pb};
 use crate::cli::dev::readiness::{self, Settled};
-use crate::host::folder::NodeFolder;
 
 /// Time limit for a fault to begin, and for a node to end.
 const END_LIMIT: Duration = Duration::from_secs(10);

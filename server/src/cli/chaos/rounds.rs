@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
 
 use super::files::Files;
 use super::moment::Messages;
@@ -15,7 +16,6 @@ use super::proxy::Proxy;
 use super::strike::Strike;
 use super::test_cluster::TestCluster;
 use super::timeline::{Entry, Timeline};
-use crate::host::clock::HostClock;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

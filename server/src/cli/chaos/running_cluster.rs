@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
 use tokio::time::{sleep, timeout};
 
@@ -25,8 +27,6 @@ use crate::admin::pb::node::Standing;
 use crate::admin::{AdminClient, pb};
 use crate::cli::dev::StopSignals;
 use crate::cli::dev::readiness::{self, Settled};
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 
 #[cfg(test)]
 mod tests;

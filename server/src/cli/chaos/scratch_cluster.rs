@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::config::FenceSettings;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -19,8 +21,6 @@ use crate::cli::dev::layout::{Access, ClientPorts, Layout};
 use crate::cli::dev::readiness::{self, Settled};
 use crate::cli::dev::supervisor::{self, Supervisor};
 use crate::cli::dev::{FAILED_STARTS_MAX, SHUTDOWN_WAIT, StopSignals, ports};
-use crate::config::FenceSettings;
-use crate::host::random::HostRandom;
 
 const SHARE: &str = "demo";
 const USER: &str = "demo";

@@ -10,6 +10,11 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_cluster::ports::Random;
+use holdfast_host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NODE_DAYS};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::{FenceSettings, NodeConfig, Timers, WitnessSettings};
+use holdfast_host::folder::{Beginning, NodeFolder, write_whole};
+use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_proto::rpc::epm;
 use holdfast_proto::types::{NodeId, VolumeId};
@@ -20,11 +25,6 @@ use serde::{Deserialize, Serialize};
 use super::{DevArguments, ports as free_ports};
 use crate::admin::{check_share_name, check_user_name};
 use crate::cli::{DEFAULT_NAME, check_password, new_cluster_id};
-use crate::config::{FenceSettings, NodeConfig, Timers, WitnessSettings};
-use crate::host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NODE_DAYS};
-use crate::host::clock::HostClock;
-use crate::host::folder::{Beginning, NodeFolder, write_whole};
-use crate::host::random::HostRandom;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

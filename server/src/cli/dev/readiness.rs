@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Random;
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::layout::{Access, Layout};
 use crate::admin::{AdminClient, AdminError, pb};
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
+use holdfast_host::fence::{Process, Signal};
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -18,8 +20,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::layout::Layout;
-use crate::host::clock::HostClock;
-use crate::host::fence::{Process, Signal};
 
 /// Pause before a node that ended is started again. It grows while the node keeps ending at once.
 const BACK_OFF_MIN: Duration = Duration::from_millis(200);

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
+use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
 use tokio::time::sleep;
 
@@ -13,8 +15,6 @@ use super::screen;
 use crate::admin::{AdminClient, pb};
 use crate::cli::chaos::child_nodes::fencing_events;
 use crate::cli::chaos::timeline::{Event, Timeline};
-use crate::host::clock::HostClock;
-use crate::host::folder::NodeFolder;
 
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of polls before this gives up. If the node keeps ending, other lines report that.

@@ -11,6 +11,17 @@ use holdfast_cluster::members::Member;
 use holdfast_cluster::ports::{Clock, Random};
 use holdfast_cluster::raft::{self, PeerCredentials, PeerSecurity};
 use holdfast_cluster::signal::Signal;
+use holdfast_host::addresses::AddressPort;
+use holdfast_host::addresses::linux::{HostInterface, HostInterfaces};
+use holdfast_host::audit;
+use holdfast_host::certificates::{
+    CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
+};
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::fence::{FenceContext, FenceLog, NodeFencer, WatchdogFeeder, start_watchdog};
+use holdfast_host::folder::NodeFolder;
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -23,18 +34,7 @@ use super::{Held, identity, process, watchdog_device};
 use crate::admin::monitoring::{self, LogTimes};
 use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
 use crate::auth::{NameService, SystemKerberos, Winbind};
-use crate::config::NodeConfig;
 use crate::doctor::network::PathLimits;
-use crate::host::addresses::AddressPort;
-use crate::host::addresses::linux::{HostInterface, HostInterfaces};
-use crate::host::audit;
-use crate::host::certificates::{
-    CertificateFolder, ENDS_SOON, ParcelFolder, Validity, date, keep_current,
-};
-use crate::host::clock::HostClock;
-use crate::host::fence::{FenceContext, FenceLog, NodeFencer, WatchdogFeeder, start_watchdog};
-use crate::host::folder::NodeFolder;
-use crate::host::random::HostRandom;
 use crate::node::Node;
 use crate::node::service::TroubleReport;
 use crate::tasks::coherence_keeper;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_host::fence::{FenceLog, FenceMeans, FenceRecord, Process, Signal, process_start};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::{CommandResult, block_on};
-use crate::host::fence::{FenceLog, FenceMeans, FenceRecord, Process, Signal, process_start};
 use crate::node::faults::{FaultPort, FencedNode, NodeFault};
 
 /// Time until a fault begins. The node answers the request before.

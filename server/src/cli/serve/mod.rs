@@ -21,16 +21,16 @@ use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{Snapshots, StartError};
 use holdfast_cluster::version;
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::{NodeConfig, WatchdogSettings};
+use holdfast_host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::CommandResult;
 use crate::cli::node_selector::ConfigFile;
-use crate::config::{NodeConfig, WatchdogSettings};
-use crate::host::clock::HostClock;
-use crate::host::folder::{FolderLock, LifeLock, LifeStamp, NodeFolder};
-use crate::host::random::HostRandom;
 use assembly::Ended;
 pub use faults::{FreezeArguments, freeze_process};
 pub use process::log_to_stderr;
@@ -183,6 +183,7 @@ mod tests {
     use std::fs::{self, File};
     use std::io::Write;
 
+    use holdfast_host::folder::Beginning;
     use holdfast_proto::types::Guid;
     use rustix::fs::Mode;
     use tempfile::TempDir;
@@ -190,7 +191,6 @@ mod tests {
 
     use super::*;
     use crate::admin::AdminClient;
-    use crate::host::folder::Beginning;
 
     const SOON: Duration = Duration::from_secs(5);
     const SETTINGS: &str = "[node]\nid = 1\nfolder = \"node\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n\

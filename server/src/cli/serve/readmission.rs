@@ -9,12 +9,12 @@ use async_trait::async_trait;
 use holdfast_cluster::command::{NodeIdentity, StorageClient, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
 use holdfast_cluster::signal::Signal;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::fence::{FenceCycle, NodeFencer, end_process};
 use holdfast_proto::types::VolumeId;
 
 use super::storage::Storage;
 use crate::admin::VolumesView;
-use crate::config::NodeConfig;
-use crate::host::fence::{FenceCycle, NodeFencer, end_process};
 
 pub struct ReadmittedStorage {
     pub volumes: Arc<Storage>,

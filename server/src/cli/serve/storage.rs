@@ -15,6 +15,9 @@ use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::ports::{Random, StorageCheck};
 use holdfast_cluster::signal::Signal;
+use holdfast_host::config::NodeConfig;
+use holdfast_host::folder::{Recognised, VolumeNotes};
+use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, Incarnation, VolumeId};
 use holdfast_vfs::local::{LocalVolume, VolumeMark};
 use holdfast_vfs::{Issuer, ProbeDepth, Vfs, VfsError};
@@ -25,9 +28,6 @@ use tracing::{error, info, warn};
 
 use super::assembly::Error;
 use crate::admin::VolumesView;
-use crate::config::NodeConfig;
-use crate::host::folder::{Recognised, VolumeNotes};
-use crate::host::random::HostRandom;
 
 /// How often missing storage is looked for, and marks are compared with those of the cluster.
 const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,6 +10,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
@@ -18,8 +20,6 @@ use crate::admin::AdminService;
 use crate::admin::pb;
 use crate::admin::pb::admin_server::Admin;
 use crate::cli::health;
-use crate::host::clock::HostClock;
-use holdfast_cluster::ports::Clock;
 
 /// How often the status line of a node that serves is renewed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);

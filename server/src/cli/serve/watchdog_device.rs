@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io;
 use std::sync::atomic::Ordering;
 
+use holdfast_host::config::NodeConfig;
+use holdfast_host::fence::WatchdogFeeder;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::assembly::Error;
-use crate::config::NodeConfig;
-use crate::host::fence::WatchdogFeeder;
 use crate::node::Node;
 
 /// Arms the configured device, if there is one. The node has joined, and serves no client yet.

@@ -12,6 +12,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use holdfast_cluster::ports::Random;
+use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use holdfast_model::campaign::Campaign;
 use holdfast_model::deviation::Deviation;
@@ -24,7 +25,6 @@ use tokio::time::{Instant, sleep};
 use super::share_address::{self, ShareAddress};
 use super::stop_signal::Stop;
 use super::{argument_values, password};
-use crate::host::random::HostRandom;
 use report::Tally;
 
 pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \

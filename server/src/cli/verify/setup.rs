@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Random;
+use holdfast_host::random::HostRandom;
 use holdfast_model::campaign::Campaign;
 use holdfast_model::deviation::Tolerances;
 use holdfast_model::player::{Limits, Share, Target, Workspace};
@@ -12,7 +13,6 @@ use tokio::time::timeout;
 
 use super::{Error, VerifyArguments};
 use crate::cli::share_address::Server;
-use crate::host::random::HostRandom;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 

@@ -1,5 +1,6 @@
 //! What clients do on shares, for the audit log. On a share that is not audited, only a number is compared.
 
+use holdfast_host::audit::{AuditEvent, AuditKind};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileDispositionInformation, FileDispositionInformationEx, FileRenameInformation,
@@ -10,7 +11,6 @@ use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CompletionFilter, CreateAction, CreateOptions};
 use holdfast_proto::wire::Reader;
 
-use crate::host::audit::{AuditEvent, AuditKind};
 use crate::node::Node;
 use crate::node::request::{Failure, HandlerResult, RequestContext, SessionContext};
 use crate::node::session::LocalOpen;

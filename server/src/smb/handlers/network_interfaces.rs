@@ -1,6 +1,7 @@
 //! FSCTL_QUERY_NETWORK_INTERFACE_INFO ([MS-SMB2] 3.3.5.15.11): where the client may open further
 //! connections of its session.
 
+use holdfast_host::addresses::Interface;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::network_interface_info::InterfaceCapability;
 use holdfast_proto::fsctl::{FsctlPayload, NetworkInterface, NetworkInterfaceInfo};
@@ -8,7 +9,6 @@ use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 
-use crate::host::addresses::Interface;
 use crate::node::request::{ConnectionContext, HandlerResult, Reply};
 
 /// Returns this node's own addresses.

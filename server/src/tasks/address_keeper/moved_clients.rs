@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::ClientPath;
+use holdfast_host::addresses::AddressPort;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::tickle;
-use crate::host::addresses::AddressPort;
 
 /// How long one attempt to connect to the next holder may take.
 const ANSWER_WAIT: Duration = Duration::from_millis(10);

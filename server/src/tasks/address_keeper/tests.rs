@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use holdfast_host::addresses::AddressSearch;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::*;
-use crate::host::addresses::AddressSearch;
 use crate::ports::Cluster;
 use crate::smb::testing;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use holdfast_host::folder::NodeFolder;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::admin::{AdminClient, AdminError, pb};
 use crate::cli::chaos::cluster::Cluster;
-use crate::host::folder::NodeFolder;
 
 /// How long a look counts as new.
 const FRESH: Duration = Duration::from_millis(200);

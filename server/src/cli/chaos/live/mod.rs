@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::ports::Random as _;
+use holdfast_host::random::HostRandom;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{
@@ -31,7 +32,6 @@ use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
 use super::story::STYLE;
-use crate::host::random::HostRandom;
 use gate::Wish;
 pub use hand::Hand;
 use look::Looks;

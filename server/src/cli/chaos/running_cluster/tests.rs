@@ -6,6 +6,8 @@ use std::sync::OnceLock;
 
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::Member;
+use holdfast_host::certificates::Validity;
+use holdfast_host::fence::FenceLog;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};
@@ -17,8 +19,6 @@ use super::*;
 use crate::admin::monitoring::LogTimes;
 use crate::admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
 use crate::doctor::network::PathLimits;
-use crate::host::certificates::Validity;
-use crate::host::fence::FenceLog;
 use crate::node::Node;
 use crate::node::faults::{FaultPort, FencedNode, NodeFault};
 use crate::smb::testing::{LocalCluster, WireClient, node};

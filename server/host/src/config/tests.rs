@@ -1,0 +1,291 @@
+//! Valid configuration files, and the problems that are reported for others.
+
+use super::*;
+
+pub(super) const GOOD: &str = r#"
+[node]
+id = 1
+folder = "node1"
+
+[smb]
+listen = ["127.0.0.1:4451"]
+
+[cluster]
+listen = "127.0.0.1:14451"
+
+[[cluster.peer]]
+id = 1
+address = "127.0.0.1:14451"
+
+[[cluster.peer]]
+id = 2
+address = "127.0.0.2:14451"
+
+[[volume]]
+id = 1
+path = "/srv/volume"
+"#;
+
+pub(super) fn problems(text: &str) -> Vec<String> {
+    match NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), text) {
+        Ok(_) => Vec::new(),
+        Err(ConfigError::Wrong { problems, .. }) => {
+            problems.iter().map(|p| format!("{}: {}: {}", p.line, p.setting, p.what)).collect()
+        }
+        Err(error) => vec![error.to_string()],
+    }
+}
+
+#[track_caller]
+pub(super) fn refused(text: &str, beginning: &str) {
+    let found = problems(text);
+    assert!(found.iter().any(|p| p.starts_with(beginning)), "no «{beginning}» in {found:#?}");
+}
+
+#[test]
+fn a_good_file_is_read_and_written_back() {
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), GOOD).unwrap();
+    assert_eq!(config.id, NodeId(1));
+    assert_eq!(config.name, "node1");
+    assert_eq!(config.folder, Path::new("/etc/holdfast/node1"));
+    assert_eq!(config.peers.len(), 2);
+    assert_eq!(config.timers, Timers::default());
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+}
+
+#[test]
+fn delegation_is_on_unless_it_is_switched_off() {
+    let path = Path::new("/etc/holdfast/node.toml");
+    assert!(NodeConfig::parse(path, GOOD).unwrap().delegation);
+    let text = GOOD.replace("[cluster]", "[cluster]\ndelegation = false");
+    let config = NodeConfig::parse(path, &text).unwrap();
+    assert!(!config.delegation);
+    assert_eq!(NodeConfig::parse(path, &config.to_toml()).unwrap(), config);
+}
+
+#[test]
+fn data_directory_and_volumes_must_not_contain_each_other() {
+    let inside = GOOD.replace("folder = \"node1\"", "folder = \"/srv/volume/node1\"");
+    refused(&inside, "20: volume: node.folder (/srv/volume/node1) lies in volume 1");
+    let second = format!("{GOOD}\n[[volume]]\nid = 2\npath = \"/srv/volume/b\"\n");
+    refused(&second, "20: volume: volume 2 (/srv/volume/b) lies in volume 1");
+    let beside = format!("{GOOD}\n[[volume]]\nid = 2\npath = \"/srv/volume2\"\n");
+    assert_eq!(problems(&beside), [""; 0]);
+}
+
+#[test]
+fn a_volume_may_have_snapshots() {
+    let with = |pattern: &str| {
+        let path = "path = \"/srv/volume\"";
+        GOOD.replace(path, &format!("{path}\nsnapshots = \"{pattern}\""))
+    };
+    let good = with(".snapshots/%Y-%m-%dT%H%M%SZ");
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &good).unwrap();
+    assert_eq!(config.snapshots[&VolumeId(1)].own_folder(), ".snapshots");
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+    refused(&with(".snapshots/daily"), "23: volume.snapshots: exactly one folder");
+}
+
+#[test]
+fn problems_name_line_setting_and_remedy() {
+    refused(&GOOD.replace("id = 1\nfolder", "id = 0\nfolder"), "3: node.id: ");
+    refused(
+        &GOOD.replace("folder", "foldr"),
+        "4: node.foldr: there is no such setting; did you mean «folder»?",
+    );
+    refused(
+        &GOOD.replace("listen = [\"127.0.0.1:4451\"]", "listen = [\"here\"]"),
+        "7: smb.listen: ",
+    );
+    refused(
+        &GOOD.replace("127.0.0.2:14451", "10.0.0.2:14451"),
+        "18: cluster.peer.address: without certificates",
+    );
+    refused(
+        &GOOD.replace("listen = \"127.0.0.1:14451\"", "listen = \"127.0.0.1:9\""),
+        "10: cluster.listen: ",
+    );
+    refused(
+        &GOOD.replace("[node]", "[nod]"),
+        "2: nod: there is no such setting; did you mean «node»?",
+    );
+    refused("[node", "1: ");
+    refused("", "1: node.id: ");
+    refused(&format!("{GOOD}\n[timers]\nelection_max_ms = 900\n"), "25: timers.election_max_ms: ");
+    refused(&format!("{GOOD}\n[timers]\nheartbeat_ms = 200\n"), "25: timers.heartbeat_ms: ");
+    refused(
+        &format!("{GOOD}\n[timers]\nstorage_failover_ms = 5000\n"),
+        "25: timers.storage_failover_ms: ",
+    );
+}
+
+#[test]
+fn the_peer_address_must_be_specific_and_the_client_address_need_not() {
+    let listen = GOOD.replace("listen = \"127.0.0.1:14451\"", "listen = \"0.0.0.0:14451\"");
+    refused(&listen, "10: cluster.listen: 0.0.0.0:14451 means every address of a host");
+    for every in ["0.0.0.0:14451", "[::]:14451", "[::ffff:0.0.0.0]:14451"] {
+        let told = "18: cluster.peer.address: ";
+        refused(&GOOD.replace("127.0.0.2:14451", every), &format!("{told}{every} means every"));
+    }
+    assert_eq!(problems(&GOOD.replace("127.0.0.1:4451", "0.0.0.0:4451")), [""; 0]);
+}
+
+#[test]
+fn nodes_with_certificates_may_be_on_other_hosts() {
+    let text = GOOD
+        .replace("127.0.0.2:14451", "10.0.0.2:14451")
+        .replace("[cluster]\n", "[cluster]\ncertificates = \"tls\"\n");
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
+    assert_eq!(config.certificates.as_deref(), Some(Path::new("/etc/holdfast/tls")));
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+    refused(&text.replace("\"tls\"", "\"\""), "10: cluster.certificates: ");
+}
+
+#[test]
+fn an_interface_for_floating_addresses_is_read_and_written_back() {
+    let text = format!("{GOOD}\n[addresses]\ninterface = \"bond0.7\"\n");
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
+    assert_eq!(config.address_interface.as_deref(), Some("bond0.7"));
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+    refused(&text.replace("bond0.7", "a/b"), "25: addresses.interface: «a/b» names no");
+    refused(&text.replace("interface", "device"), "25: addresses.device: there is no such");
+}
+
+#[test]
+fn metrics_need_an_address_and_a_token() {
+    let text =
+        format!("{GOOD}\n[metrics]\nlisten = \"127.0.0.1:9445\"\ntoken = \"0123456789abcdef\"\n");
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+    assert!(!format!("{config:?}").contains("0123456789abcdef"), "the token is secret");
+    refused(&text.replace("89abcdef", ""), "26: metrics.token: a token has at least 16");
+    refused(&text.replace("token", "password"), "24: metrics.token: this setting is needed");
+}
+
+#[test]
+fn the_witness_service_has_an_endpoint_mapper_unless_told_otherwise() {
+    let text = format!("{GOOD}\n[witness]\nlisten = \"0.0.0.0:14452\"\n");
+    let mapper = |text: &str| {
+        let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), text).unwrap();
+        let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+        assert_eq!(again, config);
+        config.witness.expect("a witness service").endpoint_mapper_port
+    };
+    assert_eq!(mapper(&text), Some(135));
+    assert_eq!(mapper(&format!("{text}endpoint_mapper_port = 0\n")), None);
+    refused(&text.replace("14452", "135"), "25: witness.listen: this is the port of the endpoint");
+    refused(&text.replace("listen", "port"), "25: witness.port: there is no such setting");
+}
+
+#[test]
+fn faults_are_allowed_only_by_an_explicit_setting() {
+    let allows = |testing: &str| {
+        let text = format!("{GOOD}\n{testing}");
+        let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
+        let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+        assert_eq!(again, config);
+        config.allow_faults
+    };
+    assert!(!allows("") && !allows("[testing]\n") && !allows("[testing]\nallow_faults = false\n"));
+    assert!(allows("[testing]\nallow_faults = true\n"));
+    refused(&format!("{GOOD}\n[testing]\nallow_faults = \"yes\"\n"), "25: testing.allow_faults: ");
+    refused(
+        &format!("{GOOD}\n[testing]\nallow_fault = true\n"),
+        "25: testing.allow_fault: there is",
+    );
+}
+
+#[test]
+fn an_arbiter_has_neither_clients_nor_volumes() {
+    let role = "address = \"127.0.0.1:14451\"\nrole = \"arbiter\"";
+    let text = GOOD.replace("address = \"127.0.0.1:14451\"", role);
+    refused(&text, "7: smb.listen: this node is an arbiter");
+    let told = problems(&text);
+    assert!(told.iter().any(|p| p.contains("volume: this node is an arbiter")), "{told:#?}");
+    let text = text.replace("[smb]\nlisten = [\"127.0.0.1:4451\"]\n", "");
+    let text = text.replace("[[volume]]\nid = 1\npath = \"/srv/volume\"\n", "");
+    let config = NodeConfig::parse(Path::new("/etc/holdfast/node.toml"), &text).unwrap();
+    assert!(config.is_arbiter() && config.smb_listen.is_empty() && config.volumes.is_empty());
+    let again = NodeConfig::parse(Path::new("/elsewhere/x.toml"), &config.to_toml()).unwrap();
+    assert_eq!(again, config);
+    refused(&text.replace("\"arbiter\"", "\"judge\""), "13: cluster.peer.role: write");
+}
+
+#[test]
+fn all_problems_are_reported_at_once() {
+    let text = GOOD.replace("id = 1\nfolder", "id = \"one\"\nfolder").replace("/srv/volume", "");
+    assert_eq!(problems(&text).len(), 2, "{:#?}", problems(&text));
+}
+
+/// What people write, its replacement in the good file, and what the answer must contain.
+const MISTAKES: &[(&str, &str, &str)] = &[
+    ("/srv/volume", "~/volume", "22: volume.path: \"~/volume\": only shells know"),
+    ("\"node1\"", "\"~/node1\"", "4: node.folder: \"~/node1\": only shells know"),
+    (
+        "[[volume]]",
+        "[[share]]\nname = \"a\"\n[[volume]]",
+        "20: share: shares belong to the cluster",
+    ),
+    ("[[volume]]", "[[users]]\nname = \"a\"\n[[volume]]", "`holdfast user add NAME`"),
+    (
+        "[smb]",
+        "[global]\nworkgroup = \"A\"\n[smb]",
+        "6: global: this is a section of Samba's smb.conf",
+    ),
+    ("[[volume]]", "[volumes]", "write [[volume]] for each volume"),
+    (
+        "[\"127.0.0.1:4451\"]",
+        "[\"files.example.org:445\"]",
+        "7: smb.listen: \"files.example.org:445\" is a host name",
+    ),
+    ("[\"127.0.0.1:4451\"]", "[\"127.0.0.1\"]", "\"127.0.0.1\" is not an address with a port"),
+    ("[\"127.0.0.1:4451\"]", "\"127.0.0.1:445\"", "is not a list of addresses"),
+    (
+        "\"127.0.0.2:14451\"",
+        "\"localhost:14451\"",
+        "18: cluster.peer.address: \"localhost:14451\" is a host name",
+    ),
+    (
+        "[[cluster.peer]]",
+        "[cluster.peer]",
+        "16: : there may be several: write [[cluster.peer]], with two",
+    ),
+    (
+        "[[volume]]",
+        "[volume]",
+        "20: volume: there may be several: write [[volume]], with two brackets",
+    ),
+    ("id = 2", "id = \"two\"", "is not a whole number from 1"),
+    ("id = 2", "id = 1", "node 1 is listed twice"),
+    ("path = ", "patth = ", "did you mean «path»?"),
+    ("\"127.0.0.2:14451\"", "127.0.0.2:14451", "18: : "),
+];
+
+#[test]
+fn common_mistakes_are_answered_with_a_remedy() {
+    for (good, wrong, answer) in MISTAKES {
+        let found = problems(&GOOD.replace(good, wrong));
+        assert!(found.iter().any(|problem| problem.contains(answer)), "no {answer} in {found:#?}");
+    }
+}
+
+#[test]
+fn the_file_of_the_package_is_complete() {
+    let text = include_str!("../../../../packaging/holdfast.toml");
+    assert_eq!(problems(text), [""; 0]);
+    let everything: String = text
+        .lines()
+        .map(|line| match line.strip_prefix('#') {
+            Some(setting) if !setting.is_empty() && !setting.starts_with(' ') => setting,
+            _ => line,
+        })
+        .map(|line| format!("{}\n", line.replace("/usr/local/sbin/holdfast-fence", "/usr/bin/env")))
+        .collect();
+    assert!(everything.contains("\n[fence]\n") && everything.contains("\n[metrics]\n"));
+    assert_eq!(problems(&everything), [""; 0]);
+}

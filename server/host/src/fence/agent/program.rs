@@ -1,0 +1,159 @@
+//! Runs a fence agent: one action for one host, with `key=value` lines on standard input.
+//!
+//! Secrets are read from their files for each run. They are removed from the agent's output before anybody sees it.
+
+use std::fs::{self, File};
+use std::io::BufReader;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use holdfast_input::SizeLimit;
+use zeroize::Zeroizing;
+
+use super::metadata::AgentMetadata;
+use crate::config::{AgentParameters, FenceCommand};
+use crate::fence::command::run::{CommandEnd, run_with_input};
+
+/// The most output of an agent that is read, in bytes. Metadata have about 10 KiB.
+const OUTPUT_MAX: usize = 256 << 10;
+/// How many of the last characters of the output are shown. Agents print the reason of a failure last.
+const SHOWN_MAX: usize = 500;
+/// Shorter parts of a secret occur in any text.
+const SECRET_PART_MIN: usize = 3;
+/// Exit status of the action `status` for a host that is off.
+const EXIT_STATUS_OFF: i32 = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum PowerState {
+    On,
+    Off,
+}
+
+/// An agent with the parameters for one host.
+pub(super) struct AgentProgram {
+    pub command: FenceCommand,
+    pub parameters: AgentParameters,
+}
+
+/// How one action has ended.
+struct ActionResult {
+    action: &'static str,
+    end: CommandEnd,
+    /// Without secrets.
+    output: String,
+}
+
+impl ActionResult {
+    fn into_failure(self) -> String {
+        format!("action \"{}\": {}: {}", self.action, self.end, self.output)
+    }
+}
+
+impl AgentProgram {
+    /// Switches the power. The agent waits until the controller reports the new state.
+    pub(super) async fn set_power(&self, state: PowerState) -> Result<(), String> {
+        let action = match state {
+            PowerState::On => "on",
+            PowerState::Off => "off",
+        };
+        let result = self.run(action).await?;
+        match result.end {
+            CommandEnd::Exited(0) => Ok(()),
+            _ => Err(result.into_failure()),
+        }
+    }
+
+    pub(super) async fn power_state(&self) -> Result<PowerState, String> {
+        let result = self.run("status").await?;
+        match result.end {
+            CommandEnd::Exited(0) => Ok(PowerState::On),
+            CommandEnd::Exited(EXIT_STATUS_OFF) => Ok(PowerState::Off),
+            _ => Err(result.into_failure()),
+        }
+    }
+
+    /// Fails if every user of this host can read a secret.
+    pub(super) fn check_secret_files(&self) -> Result<(), String> {
+        for path in self.parameters.secret_files.values() {
+            let shown = path.display();
+            let metadata = fs::metadata(path).map_err(|error| unreadable(path, &error))?;
+            if metadata.mode() & 0o007 != 0 {
+                return Err(format!(
+                    "every user has access to the secret in {shown}: chmod o= {shown}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn run(&self, action: &'static str) -> Result<ActionResult, String> {
+        let mut lines = Zeroizing::new(format!("action={action}\n"));
+        for (name, value) in &self.parameters.values {
+            lines.extend([name, "=", value, "\n"]);
+        }
+        let mut secrets = Vec::new();
+        for (name, path) in &self.parameters.secret_files {
+            let secret = read_secret(path)?;
+            lines.extend([name, "=", &secret, "\n"]);
+            secrets.push(secret);
+        }
+        let (end, output) = run_with_input(&self.command, lines.as_bytes(), OUTPUT_MAX).await;
+        let output = match output.complete_text() {
+            Some(text) => last_words(&redact(&text, &secrets)),
+            // The cut may have left a part of a secret.
+            None => "its output is too long to be shown".to_owned(),
+        };
+        Ok(ActionResult { action, end, output })
+    }
+}
+
+/// Asks an agent for its actions and parameters.
+pub(super) async fn read_metadata(agent: &FenceCommand) -> Result<AgentMetadata, String> {
+    let arguments = vec!["-o".to_owned(), "metadata".to_owned()];
+    let command = FenceCommand { arguments, ..agent.clone() };
+    let (end, output) = run_with_input(&command, &[], OUTPUT_MAX).await;
+    let text = output.complete_text().unwrap_or_default();
+    // Warnings of the interpreter may come first.
+    let start = text.find("<resource-agent").filter(|_| end == CommandEnd::Exited(0));
+    let Some(start) = start else {
+        return Err(format!(
+            "\"-o metadata\" describes no fence agent ({end}: {}); name an agent of Pacemaker, or \
+             use fence.command",
+            last_words(&text)
+        ));
+    };
+    AgentMetadata::parse(&text[start..])
+        .map_err(|error| format!("its metadata are not valid XML: {error}; install it again"))
+}
+
+fn read_secret(path: &Path) -> Result<Zeroizing<String>, String> {
+    let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+    let secret = holdfast_input::read_line(BufReader::new(file), SizeLimit::PASSWORD)
+        .map_err(|error| format!("{}: {error}", path.display()))?;
+    match secret.trim().is_empty() {
+        true => Err(format!("{} is empty; write the secret in its first line", path.display())),
+        false => Ok(secret),
+    }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> String {
+    format!("{}: {error}; the node's user must be able to read this file", path.display())
+}
+
+fn redact(text: &str, secrets: &[Zeroizing<String>]) -> String {
+    // Agents quote a secret for the shell, which changes its quotes and backslashes. The parts between these are
+    // therefore removed, too, the longest first.
+    let secrets = secrets.iter().map(|secret| secret.trim());
+    let parts = secrets.clone().flat_map(|secret| secret.split(['\'', '"', '\\']));
+    let mut parts: Vec<&str> =
+        parts.filter(|part| part.len() >= SECRET_PART_MIN).chain(secrets).collect();
+    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+    parts.into_iter().fold(text.to_owned(), |text, part| text.replace(part, "***"))
+}
+
+/// The end of a text, as one printable line.
+fn last_words(text: &str) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let skipped = line.chars().count().saturating_sub(SHOWN_MAX);
+    line.chars().skip(skipped).filter(|character| !character.is_control()).collect()
+}

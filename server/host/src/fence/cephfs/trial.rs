@@ -1,0 +1,72 @@
+//! Proves that the fence works, by evicting a client that exists only for this purpose.
+
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_cephfs::TrialFile;
+use holdfast_proto::types::VolumeId;
+use tokio::time::{Instant, timeout};
+
+use super::connection::client_settings;
+use super::{CephFsFencer, NAMESPACE};
+use crate::config::CephFsFence;
+use crate::fence::method::{FenceContext, MethodFencer};
+
+/// The trial client ends with this process, so that its entry need not last.
+const BLOCKLIST_LIFETIME: Duration = Duration::from_secs(600);
+
+/// Lets a new client write to the file system of a volume, evicts it as a node would be evicted, and lets it write
+/// again. Returns how long the eviction took.
+///
+/// # Errors
+/// A step failed, or the evicted client could write.
+pub async fn fence_trial_client(
+    fence: &CephFsFence,
+    context: FenceContext,
+    volume: VolumeId,
+    path: &Path,
+) -> Result<Duration, String> {
+    let fencer = CephFsFencer::new(fence, context);
+    fencer.check().await?;
+    let tried = timeout(fence.timeout, run(&fencer, fence, volume, path)).await;
+    tried.unwrap_or_else(|_| Err(fencer.no_answer()))
+}
+
+async fn run(
+    fencer: &CephFsFencer,
+    fence: &CephFsFence,
+    volume: VolumeId,
+    path: &Path,
+) -> Result<Duration, String> {
+    let calls = &fencer.mount_calls;
+    let mount = fencer.session_of(path).await?;
+    let process = &fencer.context.process;
+    let name = format!(".holdfast-fence-{}-{}", process.boot_id, process.pid);
+    let trial_path = format!("{}/{name}", mount.root().trim_end_matches('/'));
+    let settings = client_settings(fence);
+    let file_system = fence.file_system.clone();
+    let create = move || {
+        let file = TrialFile::create(&settings, &file_system, &trial_path, NAMESPACE)?;
+        file.write_and_sync().map(|()| file)
+    };
+    let file = calls.run(create).await?.map_err(|error| {
+        format!("a trial client cannot write: {error}. The Ceph user needs osd 'allow rw namespace={NAMESPACE}'")
+    })?;
+
+    let session = fencer.file_system.session(file.client_id()).await?;
+    let session = session.ok_or("the metadata servers do not list the trial client")?;
+    let client = fencer.file_system.describe(volume, &session).await?;
+    let begun = Instant::now();
+    fencer.file_system.evict(&client, BLOCKLIST_LIFETIME).await?;
+    let took = begun.elapsed();
+
+    let write_again = move || {
+        let written = file.write_and_sync();
+        (written, file.abort())
+    };
+    match calls.run(write_again).await? {
+        (Ok(()), _) => Err(format!("client {} could write after it was evicted", client.address)),
+        (Err(_), Err(error)) => Err(format!("the trial client cannot be ended: {error}")),
+        (Err(_), Ok(())) => Ok(took),
+    }
+}

@@ -1,0 +1,110 @@
+//! What all fence methods have in common, and the choice between them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_cluster::command::{NodeIdentity, NodeLife};
+use holdfast_cluster::ports::{Clock, FenceError};
+use holdfast_proto::types::{Guid, NodeId, VolumeId};
+
+use super::agent::AgentFencer;
+use super::cephfs::CephFsFencer;
+use super::command::CommandFencer;
+use super::history::FenceLog;
+use crate::clock::HostClock;
+use crate::config::{FenceMethod, NodeConfig};
+use crate::folder::LifeStamp;
+
+/// Carries out one [`FenceMethod`].
+#[async_trait]
+pub trait MethodFencer: Send + Sync {
+    /// Called when an incarnation of another node has joined, so that [`MethodFencer::check`] can cover it.
+    fn prepare(&self, _life: NodeLife, _identity: &NodeIdentity) {}
+
+    /// Succeeds only if the incarnation can no longer write to the storage. Several nodes may call this for the same
+    /// incarnation, at the same time and repeatedly.
+    async fn fence(&self, life: NodeLife, identity: &NodeIdentity) -> Result<(), FenceError>;
+
+    /// Tests whether [`MethodFencer::fence`] could work now, without fencing anything. Ends within the method's timeout.
+    ///
+    /// # Errors
+    /// The cause and its remedy.
+    async fn check(&self) -> Result<(), String>;
+
+    /// The CephFS fence also identifies this node's own mounts.
+    fn as_cephfs(self: Arc<Self>) -> Option<Arc<CephFsFencer>> {
+        None
+    }
+}
+
+/// The node for which a method fences.
+#[derive(Clone)]
+pub struct FenceContext {
+    pub own: NodeId,
+    /// The address at which other nodes reach this host.
+    pub own_address: IpAddr,
+    pub process: LifeStamp,
+    pub cluster: Guid,
+    /// The only volume that the method concerns. `None`: all volumes without a method of their own.
+    pub volume: Option<VolumeId>,
+    /// The volumes that the method concerns, with their paths on this host.
+    pub volumes: BTreeMap<VolumeId, PathBuf>,
+    /// The node's data directory.
+    pub folder: PathBuf,
+    pub clock: Arc<dyn Clock>,
+    pub log: Arc<FenceLog>,
+}
+
+impl FenceContext {
+    /// The context of a command that checks the methods, and fences no node. The cluster need not exist yet.
+    ///
+    /// # Errors
+    /// This process cannot be identified.
+    pub fn for_checks(config: &NodeConfig) -> io::Result<FenceContext> {
+        Ok(FenceContext {
+            own: config.id,
+            own_address: config.peer_listen.ip(),
+            process: LifeStamp::of_this_process()?,
+            cluster: Guid::ZERO,
+            volume: None,
+            volumes: config.volumes.clone(),
+            folder: config.folder.clone(),
+            clock: Arc::new(HostClock),
+            log: Arc::default(),
+        })
+    }
+
+    /// Node 1 in this process, with the volumes 1 to 3.
+    #[cfg(test)]
+    pub(super) fn for_tests() -> FenceContext {
+        FenceContext {
+            own: NodeId(1),
+            own_address: [127, 0, 0, 1].into(),
+            process: LifeStamp::of_this_process().unwrap(),
+            cluster: Guid([5; 16]),
+            volume: None,
+            volumes: [1, 2, 3].map(|id| (VolumeId(id), PathBuf::from("/nowhere"))).into(),
+            folder: "/nowhere".into(),
+            clock: Arc::new(HostClock),
+            log: Arc::default(),
+        }
+    }
+
+    /// True if the identity is that of this process, and not of an earlier incarnation of this node.
+    pub(super) fn is_this_process(&self, identity: &NodeIdentity) -> bool {
+        let own = (&self.process.boot_id, self.process.pid, self.process.process_start);
+        (&identity.boot_id, identity.pid, identity.process_start) == own
+    }
+}
+
+pub(super) fn build(method: &FenceMethod, context: FenceContext) -> Arc<dyn MethodFencer> {
+    match method {
+        FenceMethod::Command(command) => Arc::new(CommandFencer::new(command.clone(), context)),
+        FenceMethod::Agent(agent) => Arc::new(AgentFencer::new(agent, context)),
+        FenceMethod::CephFs(cephfs) => Arc::new(CephFsFencer::new(cephfs, context)),
+    }
+}

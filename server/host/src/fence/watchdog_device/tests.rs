@@ -1,0 +1,96 @@
+//! The feeder with a fake timer, and the fencer. `tests/lab/watchdog_device.py` tests a real device.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::mpsc;
+
+use holdfast_cluster::command::FenceProof;
+use holdfast_cluster::ports::Fencer;
+use holdfast_proto::types::{Incarnation, NodeId};
+
+use super::feeder::WatchdogTimer;
+use super::*;
+use crate::config::FenceSettings;
+use crate::fence::NodeFencer;
+
+const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
+
+struct FakeTimer(mpsc::Sender<&'static str>);
+
+impl WatchdogTimer for FakeTimer {
+    fn feed(&mut self) -> io::Result<()> {
+        self.0.send("feed").map_err(io::Error::other)
+    }
+
+    fn disarm(self) -> io::Result<()> {
+        self.0.send("disarm").map_err(io::Error::other)
+    }
+}
+
+/// What the timer sees if the checks of the lease have these results, and the feeder is then ended by `end`.
+fn timer_events(lease_checks: &[bool], end: fn(WatchdogFeeder)) -> Vec<&'static str> {
+    let (events, seen) = mpsc::channel();
+    let (answers, questions) = mpsc::sync_channel(0);
+    let lease_holds = move || questions.recv().unwrap_or(false);
+    let feeder = WatchdogFeeder::start(FakeTimer(events), lease_holds).unwrap();
+    for holds in lease_checks {
+        answers.send(*holds).unwrap();
+    }
+    drop(answers);
+    end(feeder);
+    seen.iter().collect()
+}
+
+#[test]
+fn the_device_is_fed_only_under_the_lease_and_disarmed_only_on_request() {
+    let disarm = |feeder: WatchdogFeeder| feeder.disarm().unwrap();
+    assert_eq!(timer_events(&[false, true, false, true], disarm), ["feed", "feed", "disarm"]);
+    assert_eq!(timer_events(&[true], drop), ["feed"]);
+}
+
+fn fencer_without_method(context: &FenceContext) -> NodeFencer {
+    NodeFencer::new(&FenceSettings::default(), context.clone())
+}
+
+fn identity() -> NodeIdentity {
+    NodeIdentity {
+        boot_id: "elsewhere".to_owned(),
+        watchdog_seconds: 1,
+        fenced_by_command: true,
+        ..NodeIdentity::default()
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_a_watchdog_device_is_fenced_after_three_timeouts() {
+    let context = FenceContext::for_tests();
+    let fencer = fencer_without_method(&context);
+    assert!(fencer.may_leave_running(&identity(), &[]), "the log must revoke the lease first");
+    let begun = Instant::now();
+    let proof = fencer.fence(LIFE, &identity(), &[]).await.unwrap();
+    assert_eq!(proof, FenceProof::Command { exit_status: 0 });
+    assert!(begun.elapsed() >= Duration::from_secs(4));
+    assert!(matches!(context.log.records()[0].means, FenceMeans::Watchdog { .. }));
+}
+
+#[tokio::test]
+async fn waiting_proves_nothing_without_a_device_or_about_this_node_or_host() {
+    let context = FenceContext::for_tests();
+    let fencer = fencer_without_method(&context);
+    let without_device = NodeIdentity { watchdog_seconds: 0, ..identity() };
+    assert!(fencer.fence(LIFE, &without_device, &[]).await.is_err());
+    let own_earlier_life = NodeLife { node: context.own, ..LIFE };
+    assert!(fencer.fence(own_earlier_life, &identity(), &[]).await.is_err());
+    let same_host = NodeIdentity { boot_id: context.process.boot_id.clone(), ..identity() };
+    assert!(!WatchdogFencer::new(context).covers(&same_host));
+}
+
+#[test]
+fn the_check_names_a_path_that_is_no_device() {
+    let problem = |device: &str| {
+        let timeout = Duration::from_secs(10);
+        check(&WatchdogSettings { device: PathBuf::from(device), timeout }).unwrap_err()
+    };
+    assert!(problem("/nowhere/watchdog").contains("load its driver"));
+    assert!(problem("/proc").contains("is not a device"));
+}

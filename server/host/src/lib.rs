@@ -1,0 +1,19 @@
+//! Everything that a node uses of its machine: clocks, random numbers, processes, its data
+//! directory, certificates, fencing, mounts, the audit log and the network interface of floating addresses.
+
+pub mod addresses;
+pub mod audit;
+pub mod broken_pipe;
+#[cfg(not(madsim))]
+pub mod certificates;
+pub mod clock;
+pub mod cluster_identity;
+pub mod config;
+pub mod fence;
+#[cfg(not(madsim))]
+pub mod folder;
+#[cfg(not(madsim))]
+pub mod mounts;
+#[cfg(not(madsim))]
+pub mod process;
+pub mod random;

@@ -1,0 +1,128 @@
+//! Unmounts and mounts with the host's own programs, which know the helpers of each file system. Needs root.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::MountTable;
+use crate::process::{Process, process_start};
+
+const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How thoroughly a mount has to go. Either way, what it has not written yet is dropped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unmount {
+    /// Programs may keep the old mount open: the storage refuses its client for good.
+    Detach,
+    /// Nothing of the old client may be left, because the storage is about to accept the host again.
+    Completely,
+}
+
+/// Unmounts what is mounted at `path`, if anything.
+pub async fn unmount(path: &Path, how: Unmount) -> Result<(), String> {
+    match how {
+        Unmount::Detach => detach(path).await,
+        Unmount::Completely => unmount_completely(path).await,
+    }
+}
+
+/// Does not wait for `umount`, which may still be ending the old client after the mount has left the table.
+async fn detach(path: &Path) -> Result<(), String> {
+    let detached = async || {
+        while is_mounted(path)? {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    };
+    while let Some(mount) = MountTable::mounted()?.at(path).cloned() {
+        // After a forced unmount, Linux 6.1 never releases the dirty pages of an evicted CephFS client ("Busy inodes").
+        // Force is not needed: Ceph refuses their write-back.
+        let options: &[&str] = match mount.kind.as_str() {
+            "ceph" => &["--no-canonicalize", "--lazy"],
+            _ => &["--no-canonicalize", "--force", "--lazy"],
+        };
+        tokio::select! {
+            biased;
+            ended = run("umount", options, path) => ended?,
+            detached = detached() => return detached,
+        }
+    }
+    Ok(())
+}
+
+async fn unmount_completely(path: &Path) -> Result<(), String> {
+    let daemons = fuse_daemons(path)?;
+    while is_mounted(path)? {
+        run("umount", &["--no-canonicalize", "--force"], path).await?;
+    }
+    // A daemon that the storage refuses may wait for it for ever, and would write its old data once it is accepted again.
+    for (pid, start) in daemons {
+        tracing::info!(pid, "ending the old mount's FUSE daemon, which could still write");
+        let ended = async {
+            let Some(daemon) = Process::open(pid, start)? else { return Ok(()) };
+            daemon.kill()?;
+            daemon.exited().await
+        };
+        ended.await.map_err(|error| format!("cannot end the FUSE daemon {pid}: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Mounts `path` as /etc/fstab says.
+pub async fn mount(path: &Path) -> Result<(), String> {
+    run("mount", &["--target"], path).await?;
+    // The helper of ceph-fuse exits with 0 even if it has failed.
+    match is_mounted(path)? {
+        true => Ok(()),
+        false => Err(format!("mount has not mounted {}", path.display())),
+    }
+}
+
+fn is_mounted(path: &Path) -> Result<bool, String> {
+    Ok(MountTable::mounted()?.at(path).is_some())
+}
+
+/// Runs a program for as long as it takes: a mount waits until the storage answers. A daemon that it starts stays.
+async fn run(program: &'static str, options: &[&str], path: &Path) -> Result<(), String> {
+    let mut command = Command::new(program);
+    command
+        .args(options)
+        .arg(path)
+        .env_clear()
+        .env("PATH", SEARCH_PATH)
+        .current_dir("/")
+        .stdin(Stdio::null());
+    let status = tokio::task::spawn_blocking(move || command.status()).await;
+    match status.map_err(|error| error.to_string())? {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("{program} {}: {status}", path.display())),
+        Err(error) => Err(format!("{program}: {error}")),
+    }
+}
+
+/// Id and start time of the processes in this mount namespace that have /dev/fuse open, and the mount point among their
+/// arguments.
+fn fuse_daemons(path: &Path) -> Result<Vec<(u32, u64)>, String> {
+    let namespace_of = |process: &Path| fs::read_link(process.join("ns/mnt")).ok();
+    let own_namespace = namespace_of(Path::new("/proc/self"));
+    // A process that cannot be read has ended.
+    let daemon = |entry: fs::DirEntry| {
+        let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
+        (namespace_of(&entry.path()) == own_namespace).then_some(())?;
+        let mut descriptors = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
+        descriptors
+            .find(|it| fs::read_link(it.path()).is_ok_and(|to| to == Path::new("/dev/fuse")))?;
+        let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+        arguments
+            .split(|byte| *byte == 0)
+            .find(|it| Path::new(std::ffi::OsStr::from_bytes(it)) == path)?;
+        Some((pid, process_start(pid).ok()?))
+    };
+    let processes = fs::read_dir("/proc").map_err(|error| format!("/proc: {error}"))?;
+    Ok(processes.flatten().filter_map(daemon).collect())
+}
