@@ -12,15 +12,15 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
         "the machine is pure",
     ),
     ("proto/src", &["tokio", "std::net::Tcp", "std::fs", "SystemTime"], "wire formats are pure"),
-    ("server/src/framing", &["tokio::", "crate::vfs", "holdfast_cluster::"], "framing does no I/O"),
+    ("server/node/src/framing", &["tokio::", "crate::vfs", "holdfast_cluster::"], "framing does no I/O"),
     ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
     ("server/src/smb/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
     (
-        "server/src/node/opens/gate",
+        "server/node/src/opens/gate",
         &["NtStatus", "holdfast_proto::msg"],
         "the gate knows no messages",
     ),
-    ("server/src/access", &["NtStatus"], "access control lists are pure"),
+    ("server/node/src/access", &["NtStatus"], "access control lists are pure"),
     (
         "proto/client",
         &["holdfast_server", "holdfast_cluster"],

@@ -8,11 +8,11 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{Destination, FloatingAddress, State};
+use holdfast_node::doctor::answering;
 use holdfast_proto::types::NodeId;
 use tonic::Status;
 
 use super::pb;
-use crate::doctor::answering;
 
 /// How long a node may take to ask its network whether an address is in use: about a second, and
 /// the time for the request.
@@ -170,10 +170,10 @@ mod tests {
     use holdfast_cluster::command::ClientPath;
     use holdfast_host::addresses::frames::HardwareAddress;
     use holdfast_host::addresses::{AddressPort, AddressSearch};
+    use holdfast_node::testing;
 
     use super::*;
-    use crate::smb::testing;
-    use crate::tasks::address_keeper::AddressKeeper;
+    use crate::smb::address_keeper::AddressKeeper;
 
     #[test]
     fn a_nodes_own_address_is_recognised_by_its_socket() {

@@ -6,15 +6,15 @@ use futures::future::join_all;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::NodeStatus;
+use holdfast_node::Node;
+use holdfast_node::doctor::coherence::{self, Fitness};
+use holdfast_node::doctor::network::PathLimits;
+use holdfast_node::doctor::{Finding, Level, availability, network, pace};
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
 
 use super::pb;
 use super::pb::finding::Level as Wire;
-use crate::doctor::coherence::{self, Fitness};
-use crate::doctor::network::PathLimits;
-use crate::doctor::{Finding, Level, availability, network, pace};
-use crate::node::Node;
 
 /// Measures the connection to every other node of the cluster.
 pub(super) async fn examine_peers(node: &Node, limits: &PathLimits) -> pb::Findings {
@@ -155,11 +155,11 @@ mod tests {
     use std::time::Duration;
 
     use holdfast_cluster::handle::Cluster;
+    use holdfast_node::testing;
     use holdfast_vfs::Vfs;
     use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
-    use crate::smb::testing;
 
     #[tokio::test]
     async fn a_single_node_has_only_findings_of_its_own() {

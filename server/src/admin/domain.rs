@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule};
 use holdfast_cluster::state::{State, limits};
+use holdfast_node::Node;
+use holdfast_node::auth::keytab::{self, KeytabEntry, OldKeys};
+use holdfast_node::doctor::domain::check_keys;
+use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::auth::kerberos_keys::check::KeyVerdict;
 use holdfast_proto::types::Sid;
 use tonic::Status;
 
 use super::pb;
 use super::share_access::Names;
-use crate::auth::keytab::{self, KeytabEntry, OldKeys};
-use crate::doctor::domain::check_keys;
-use crate::node::Node;
-use crate::server_identity::ServerIdentity;
 
 /// Subject of refusals.
 pub(super) const WHO: &str = "membership in a domain";
@@ -214,11 +214,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use holdfast_cluster::command::Command;
+    use holdfast_node::ports::Cluster;
+    use holdfast_node::testing;
+    use holdfast_node::testing::keytabs::{TestKey, key, keytab};
 
     use super::*;
-    use crate::auth::keytab::tests::{TestKey, key, keytab};
-    use crate::ports::Cluster;
-    use crate::smb::testing;
 
     #[tokio::test]
     async fn replaced_keys_are_listed_with_their_expiry_until_they_are_dropped() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
+use holdfast_node::doctor::answering;
 use holdfast_proto::pb::doctor;
 use holdfast_proto::types::{NodeId, VolumeId};
 use tonic::Status;
@@ -15,7 +16,6 @@ use tonic::Status;
 use super::nodes::{live_nodes, record_of, serving_of};
 use super::pb;
 use super::pb::fault_target::Answer;
-use crate::doctor::answering;
 
 /// Timeout of a request to a node.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -104,12 +104,12 @@ async fn ask(
 mod tests {
     use std::sync::Arc;
 
+    use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
+    use holdfast_node::testing;
     use parking_lot::Mutex;
     use tonic::Code;
 
     use super::*;
-    use crate::node::faults::{FaultPort, FencedNode, NodeFault};
-    use crate::smb::testing;
 
     /// Records faults instead of letting them happen.
     #[derive(Default)]

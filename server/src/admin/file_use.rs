@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::state::{NameKey, State, Wait, WaitOn};
+use holdfast_node::open_files::is_suspected;
 use holdfast_proto::types::{FileKey, FoldedName, NodeId, Sid};
 
 use super::files::{file_of, is_meant, names};
 use super::pb;
-use crate::node::open_files::is_suspected;
 
 /// Names of users by their SIDs, and addresses of clients by session.
 type Known<'a> = (&'a BTreeMap<Sid, &'a str>, &'a BTreeMap<u64, String>);
@@ -104,6 +104,7 @@ mod tests {
 
     use holdfast_cluster::command::Place;
     use holdfast_cluster::handle::Cluster;
+    use holdfast_node::testing;
     use holdfast_proto::msg::CreateRequest;
     use holdfast_proto::types::{
         AccessMask, CreateDisposition, OplockLevel, ShareAccess, VolumeId,
@@ -111,8 +112,7 @@ mod tests {
     use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
-    use crate::smb::testing;
-    use crate::smb::testing::WireClient;
+    use crate::smb::wire_client::WireClient;
 
     #[tokio::test]
     async fn the_holder_of_a_file_is_shown_with_what_it_caches() {

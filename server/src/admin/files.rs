@@ -6,14 +6,14 @@ use std::sync::Arc;
 use holdfast_cluster::handle::SubmitError;
 use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::{Binding, Open, State};
+use holdfast_node::auth::sid_of;
+use holdfast_node::open_files::NotClosed;
+use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{FileKey, LeaseState, OpenId, Sid};
 use tonic::Status;
 
 use super::pb;
 use super::refusals::{refused, unanswered};
-use crate::auth::sid_of;
-use crate::node::open_files::NotClosed;
-use crate::node::{Node, open_files};
 
 /// Maximum number of files in one reply: they fit into a message, however long their paths are.
 const PART: usize = 500;

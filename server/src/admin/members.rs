@@ -39,10 +39,10 @@ pub(super) async fn change(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node::testing::LocalCluster;
     use tonic::Code;
 
     use super::*;
-    use crate::smb::testing::LocalCluster;
 
     #[tokio::test]
     async fn an_empty_change_is_refused_and_a_missing_leader_is_reported() {

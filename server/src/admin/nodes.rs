@@ -11,6 +11,7 @@ use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
 use holdfast_host::fence::FenceLog;
+use holdfast_node::doctor::answering;
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::NodeId;
 use tonic::Status;
@@ -18,7 +19,6 @@ use tonic::Status;
 use super::pb;
 use super::refusals::unanswered;
 use super::status::{awaited, failure_of, proof_of};
-use crate::doctor::answering;
 
 /// Timeout of one request to the node. The draining command repeats it.
 const ANSWER_WAIT: Duration = Duration::from_secs(2);
@@ -226,11 +226,11 @@ fn must_leave_a_quorum(state: &State, members: &[Member], node: NodeId) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use holdfast_node::testing;
+    use holdfast_node::testing::LocalCluster;
     use tonic::Code;
 
     use super::*;
-    use crate::smb::testing;
-    use crate::smb::testing::LocalCluster;
 
     fn fence_node(node: u64, force: bool) -> pb::FenceNodeRequest {
         pb::FenceNodeRequest { node, force, ..pb::FenceNodeRequest::default() }

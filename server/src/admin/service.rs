@@ -16,6 +16,11 @@ use holdfast_cluster::members::Member;
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_host::certificates::Validity;
 use holdfast_host::fence::FenceLog;
+use holdfast_node::auth::user_sid;
+use holdfast_node::doctor::network::PathLimits;
+use holdfast_node::metrics::Counts;
+use holdfast_node::open_files::SuspectedHolders;
+use holdfast_node::{Node, open_files};
 use holdfast_proto::types::{NodeId, VolumeId};
 use holdfast_vfs::VolumePath;
 use parking_lot::Mutex;
@@ -34,11 +39,6 @@ use super::{
     addresses, audit, doctor, domain, faults, file_use, files, members, nodes, pb, sessions,
     share_access, users, volumes, why,
 };
-use crate::auth::user_sid;
-use crate::doctor::network::PathLimits;
-use crate::metrics::Counts;
-use crate::node::open_files::SuspectedHolders;
-use crate::node::{Node, open_files};
 
 /// How long the persistent opens of a share may wait for their clients.
 const CA_TIMEOUT_MILLIS: std::ops::RangeInclusive<u64> = 1_000..=300_000;

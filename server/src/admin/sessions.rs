@@ -7,12 +7,12 @@ use futures::future::join_all;
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::peer::{PeerReply, PeerRequest};
 use holdfast_cluster::state::{NodeStatus, SessionRecord, State};
+use holdfast_node::doctor::answering;
 use holdfast_proto::types::{NodeId, SessionId};
 use tonic::Status;
 
 use super::nodes::live_nodes;
 use super::pb;
-use crate::doctor::answering;
 
 /// How long a node may take to list its clients.
 const LIST_WAIT: Duration = Duration::from_millis(500);
@@ -140,9 +140,10 @@ pub(super) async fn close(cluster: &dyn Cluster, id: u64) -> Result<(), Status> 
 mod tests {
     use std::collections::BTreeMap;
 
+    use holdfast_node::testing;
+
     use super::*;
-    use crate::smb::testing;
-    use crate::smb::testing::WireClient;
+    use crate::smb::wire_client::WireClient;
 
     #[tokio::test]
     async fn sessions_are_listed_with_their_clients_and_can_be_closed() {

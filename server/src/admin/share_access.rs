@@ -3,16 +3,16 @@
 use holdfast_cluster::command::{Command, ShareEntry};
 use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::State;
+use holdfast_node::Node;
+use holdfast_node::access::{Token, granted_by_share};
+use holdfast_node::auth::{DomainNames, groups_of, sid_of, user_sid};
+use holdfast_node::rpc::{Facts, principals};
+use holdfast_node::server_identity::ServerIdentity;
 use holdfast_proto::types::{AccessMask, FileTime, Sid};
 use tonic::Status;
 
 use super::pb;
 use super::refusals::refused;
-use crate::access::{Token, granted_by_share};
-use crate::auth::{DomainNames, groups_of, sid_of, user_sid};
-use crate::node::Node;
-use crate::rpc::{Facts, principals};
-use crate::server_identity::ServerIdentity;
 
 /// Translates between the names and the SIDs of users and groups.
 pub(super) struct Names<'a> {
@@ -178,9 +178,9 @@ mod tests {
     use holdfast_cluster::command::UserSettings;
     use holdfast_cluster::handle::Cluster;
     use holdfast_cluster::outcome::Outcome;
+    use holdfast_node::testing::{self, USER};
 
     use super::*;
-    use crate::smb::testing::{self, USER};
 
     fn request(names: &[&str], denied: bool) -> pb::ChangeShareAccessRequest {
         pb::ChangeShareAccessRequest {

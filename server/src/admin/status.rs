@@ -8,6 +8,7 @@ use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::state::{NodeEnd, NodeRecord, NodeStatus, State};
 use holdfast_host::fence::{FenceFailure, FenceLog, FenceMeans, FenceRecord};
+use holdfast_node::{Node, storage_health};
 use holdfast_proto::pb::doctor::Serving;
 use holdfast_proto::types::{NodeId, VolumeId};
 
@@ -15,7 +16,6 @@ use super::pb::fencing::Means;
 use super::pb::node::Standing;
 use super::service::{NodeView, VolumesView};
 use super::{addresses, pb};
-use crate::node::{Node, storage_health};
 
 /// Delegated directories of one node that the status names.
 const DELEGATED_PATHS_MAX: usize = 10;
@@ -285,9 +285,9 @@ fn micros(time: Option<Duration>) -> u64 {
 #[cfg(test)]
 mod tests {
     use holdfast_cluster::command::Command;
+    use holdfast_node::testing::LocalCluster;
 
     use super::*;
-    use crate::smb::testing::LocalCluster;
 
     #[test]
     fn only_live_nodes_are_reported_as_drained() {

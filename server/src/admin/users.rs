@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use holdfast_cluster::command::{Command, KerberosKeys, UserSettings};
 use holdfast_cluster::state::{GroupRecord, State, UserRecord};
+use holdfast_node::auth::{sid_of, sid_of_group};
 use holdfast_proto::types::{Guid, Sid};
 use tonic::Status;
 
 use super::names::check_user_name;
 use super::pb;
-use crate::auth::{sid_of, sid_of_group};
 
 /// The settings that a request leads to. Fields that the request omits stay as they were. `own` is
 /// the SID that the cluster has given an existing user.

@@ -1,10 +1,9 @@
 //! Checks that a share leads to an existing folder.
 
 use holdfast_cluster::command::ShareSettings;
+use holdfast_node::Node;
 use holdfast_vfs::{VfsError, VolumePath};
 use tonic::Status;
-
-use crate::node::Node;
 
 /// Refuses a share whose folder this node does not find: clients would not find it either.
 pub(super) async fn must_have_folder(node: &Node, settings: &ShareSettings) -> Result<(), Status> {
@@ -41,13 +40,13 @@ mod tests {
     use std::fs;
     use std::sync::Arc;
 
+    use holdfast_node::testing;
     use holdfast_proto::types::VolumeId;
     use holdfast_vfs::Vfs;
     use holdfast_vfs::local::LocalVolume;
     use tempfile::TempDir;
 
     use super::*;
-    use crate::smb::testing;
 
     #[tokio::test]
     async fn a_share_needs_an_existing_directory() {

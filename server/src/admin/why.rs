@@ -5,6 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::ShareRecord;
+use holdfast_node::Node;
+use holdfast_node::access::{self, Rule, SHARE_READ, Token, granted_by_share};
+use holdfast_node::auth::{DomainUser, UnixIds, groups_of, sid_of};
 use holdfast_proto::types::security_descriptor::{AceBody, SecurityDescriptor};
 use holdfast_proto::types::{AccessMask, Sid};
 use holdfast_vfs::unix_rights::{UnixRights, security_of_share};
@@ -14,9 +17,6 @@ use tonic::Status;
 use super::pb;
 use super::refusals::refused;
 use super::share_access::Names;
-use crate::access::{self, Rule, SHARE_READ, Token, granted_by_share};
-use crate::auth::{DomainUser, UnixIds, groups_of, sid_of};
-use crate::node::Node;
 
 /// What is explained, each by one right that stands for it.
 const RIGHTS: [(&str, AccessMask); 4] = [
@@ -296,12 +296,12 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use holdfast_cluster::command::{Command, ShareEntry};
+    use holdfast_node::testing::{self, USER};
     use holdfast_proto::types::VolumeId;
     use holdfast_vfs::Vfs;
     use holdfast_vfs::local::LocalVolume;
 
     use super::*;
-    use crate::smb::testing::{self, USER};
 
     #[tokio::test]
     async fn the_rule_that_decides_is_named() {

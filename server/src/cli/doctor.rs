@@ -9,13 +9,13 @@ use clap::Args;
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::folder::NodeFolder;
+use holdfast_node::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
 use tokio::time::sleep;
 
 use super::json::Json;
 use super::node_selector::ConfigFile;
 use crate::admin::{AdminClient, AdminError, finding_from_wire, pb};
 use crate::cli::dev;
-use crate::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
 use progress::ProgressPrinter;
 
 /// How often the node is asked what its examination is doing.

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_cluster::command::DirectoryLeases;
+use holdfast_node::doctor::mac_metadata;
 use holdfast_proto::types::{FoldedName, VolumeId};
 use holdfast_vfs::VolumePath;
 use holdfast_vfs::local::LocalVolume;
@@ -19,7 +20,6 @@ use super::node_selector::{NodeSelector, done};
 use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, RevokeArguments};
 use super::{CommandResult, block_on, folder_access};
 use crate::admin::{AdminClient, AdminError, pb};
-use crate::doctor::mac_metadata;
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const CA_TIMEOUT_MILLIS: u64 = 180_000;

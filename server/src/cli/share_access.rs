@@ -1,13 +1,13 @@
 //! `holdfast share allow | deny | revoke | access`: who may use a share.
 
 use clap::Args;
+use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 
 use super::CommandResult;
 use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
-use crate::access::{SHARE_CHANGE, SHARE_READ};
 use crate::admin::pb;
 
 /// What to allow, and to whom.

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use holdfast_host::certificates::{ENDS_SOON, date};
 use holdfast_host::fence::FENCE_TROUBLE;
+use holdfast_node::coherence_status::COHERENCE_TROUBLE;
 
 use super::json::Json;
 use super::listing::printable;
 use crate::admin::pb;
 use crate::admin::pb::node::Standing;
-use crate::node::coherence_status::COHERENCE_TROUBLE;
 
 const DAY: u64 = 24 * 60 * 60;
 

@@ -2,11 +2,13 @@
 //!
 //! `transport` reads and writes frames, `dispatch` checks requests, and `handlers` carry them out.
 
+pub mod address_keeper;
 pub mod dispatch;
 pub mod handlers;
+pub mod incarnation;
 pub mod pipes;
-#[cfg(test)]
-pub mod testing;
 #[cfg(test)]
 pub mod tests;
 pub mod transport;
+#[cfg(test)]
+pub mod wire_client;

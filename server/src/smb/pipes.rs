@@ -3,6 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::open_files::NotClosed;
+use holdfast_node::request::{Failure, Given, HandlerResult, PipeContext, Reply};
+use holdfast_node::rpc::channel::{Broken, Channel, LookUp, Waiting};
+use holdfast_node::rpc::{Facts, PipeOpen, Service};
+use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::session::SessionOpen;
+use holdfast_node::{Node, open_files};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::msg::create::ImpersonationLevel;
@@ -19,13 +26,6 @@ use holdfast_proto::types::{CreateAction, FileAttributes, FileTime, OpenId};
 use holdfast_proto::wire::Writer;
 use parking_lot::Mutex;
 
-use crate::node::open_files::NotClosed;
-use crate::node::request::{Failure, Given, HandlerResult, PipeContext, Reply};
-use crate::node::session::SessionOpen;
-use crate::node::{Node, open_files};
-use crate::rpc::channel::{Broken, Channel, LookUp, Waiting};
-use crate::rpc::{Facts, PipeOpen, Service};
-use crate::server_identity::ServerIdentity;
 use crate::smb::handlers::ioctl::unserved;
 use crate::smb::handlers::write::check_place_and_channel;
 

@@ -3,6 +3,9 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::limits;
+use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::rpc::pdu::{
     AcceptedContext, Bind, BindNak, Fault, FaultStatus, MAX_CONTEXTS, MAX_FRAGMENT, MIN_FRAGMENT,
     PduFlags, PduType, RejectReason, Request, Verifier,
@@ -12,9 +15,6 @@ use holdfast_proto::rpc::{
 };
 
 use super::security::Security;
-use crate::limits;
-use crate::node::Node;
-use crate::node::session::LoggedOnUser;
 
 /// Why the connection has to be closed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -3,6 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use holdfast_node::Node;
+use holdfast_node::session::LoggedOnUser;
+use holdfast_node::witness::{Interface, Reach, Registrant};
 use holdfast_proto::rpc::pdu::FaultStatus;
 use holdfast_proto::rpc::witness::{
     InterfaceInfo, RegisterFlags, RegisterRequest, Request, VERSION_1, VERSION_2, interface_list,
@@ -13,9 +16,6 @@ use holdfast_proto::types::{Guid, Sid};
 
 use super::association::Association;
 use super::connection::Ends;
-use crate::node::Node;
-use crate::node::session::LoggedOnUser;
-use crate::node::witness::{Interface, Reach, Registrant};
 
 /// The longest name of a client or of the cluster.
 const NAME_MAX: usize = 255;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
+use holdfast_node::Node;
+use holdfast_node::limits;
 use holdfast_proto::rpc::pdu::{FaultStatus, HEADER};
 use holdfast_proto::rpc::witness::notified;
 use holdfast_proto::rpc::{NetStatus, Pdu};
@@ -16,8 +18,6 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::association::{Association, Broken, CallId, Incoming};
 use super::calls::{self, Answer};
-use crate::limits;
-use crate::node::Node;
 
 /// How long a client may read nothing while a response waits for it.
 const SEND_MAX: Duration = Duration::from_secs(10);

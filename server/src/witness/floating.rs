@@ -46,11 +46,11 @@ mod tests {
     use std::collections::BTreeSet;
     use std::net::Ipv4Addr;
 
+    use holdfast_node::testing;
     use tokio::net::{TcpListener, TcpStream};
     use tokio::time::timeout;
 
     use super::*;
-    use crate::smb::testing;
     use crate::witness::WitnessService;
 
     const FIXED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 77, 1));

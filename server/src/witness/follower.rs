@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_cluster::state::NodeStatus;
+use holdfast_node::Node;
+use holdfast_node::doctor::answering;
+use holdfast_node::ports::{PeerReply, PeerRequest};
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
-use crate::doctor::answering;
-use crate::node::Node;
-use crate::ports::{PeerReply, PeerRequest};
 
 /// How often the state of the nodes is compared with what clients know.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::signal::Signal;
+use holdfast_node::Node;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::{Shared, connection};
-use crate::node::Node;
 use crate::smb::transport::{prepare, refusal};
 
 /// How often the node lease is checked.

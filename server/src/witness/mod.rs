@@ -1,7 +1,7 @@
 //! Remote procedure calls over TCP: the Service Witness Protocol ([MS-SWN]), by which clients are told at
 //! once that their node was lost, and the endpoint mapper, by which they find its port.
 //!
-//! The clients that have registered are in [`crate::node::witness`]. This module has their connections, and
+//! The clients that have registered are in [`holdfast_node::witness`]. This module has their connections, and
 //! follows the state of the other nodes.
 
 mod association;
@@ -19,11 +19,11 @@ use std::time::Duration;
 
 use holdfast_cluster::signal::Signal;
 use holdfast_host::config::WitnessSettings;
+use holdfast_node::Node;
+use holdfast_node::limits;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::limits;
-use crate::node::Node;
 use listener::{Listener, ListenerRole};
 
 /// How long the other nodes may take to learn that this one stops serving clients.

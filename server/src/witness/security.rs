@@ -3,17 +3,17 @@
 
 use std::ops::Range;
 
+use holdfast_node::Node;
+use holdfast_node::auth::{Acceptor, AuthError, Signatures, Step};
+use holdfast_node::limits;
+use holdfast_node::logon;
+use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::auth::ntlmv2::SessionSecurity;
 use holdfast_proto::rpc::pdu::{AuthLevel, AuthType, SecTrailer, Verifier};
 use tracing::info;
 
 use super::association::Broken;
-use crate::auth::{Acceptor, AuthError, Signatures, Step};
-use crate::limits;
-use crate::node::Node;
-use crate::node::logon;
-use crate::node::session::LoggedOnUser;
-use crate::server_identity::ServerIdentity;
 
 /// Length of an NTLM signature.
 const NTLM_SIGNATURE: usize = 16;

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{self, PASSWORD, USER};
 use holdfast_proto::auth::ntlmssp::{Negotiate, NegotiateFlags};
 use holdfast_proto::auth::ntlmv2::{ClientLogon, ClientRandom, Direction, NtHash, SessionSecurity};
 use holdfast_proto::crypto::Key128;
@@ -17,9 +20,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
 
 use super::connection::{Closed, Ends, serve};
-use crate::node::Node;
-use crate::ports::Cluster;
-use crate::smb::testing::{self, PASSWORD, USER};
 
 /// UNICODE, NTLM, SIGN, SEAL, KEY_EXCH, KEY_128 and EXTENDED_SESSION_SECURITY.
 const FLAGS: NegotiateFlags = NegotiateFlags(0x6008_0231);

@@ -13,11 +13,11 @@ use holdfast_cluster::raft::{
     Folder, Founding, Node as Member, NodeConfig, PeerSecurity, Ports, Snapshots,
 };
 use holdfast_host::fence::watchdog;
+use holdfast_node::Node;
+use holdfast_node::tasks::peer_responder::PeerResponder;
+use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
-use holdfast_server::node::Node;
-use holdfast_server::tasks::incarnation::Incarnation;
-use holdfast_server::tasks::peer_responder::PeerResponder;
-use holdfast_server::tasks::storage_monitor;
+use holdfast_server::smb::incarnation::Incarnation;
 use holdfast_vfs::Vfs;
 use tokio::time::sleep;
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use holdfast_cluster::command::{Command, DomainSettings, ShareEntry, UserSettings};
 use holdfast_cluster::state::State;
 use holdfast_host::audit::{AuditEvent, AuditKind, AuditRecord};
+use holdfast_node::Node;
+use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::{AccessMask, SessionId, Sid};
 
 use super::actor::Actor;
 use super::{event_of, names_of};
-use crate::access::{SHARE_CHANGE, SHARE_READ};
 use crate::admin::share_access::Names;
 use crate::admin::{files, pb, settings};
-use crate::node::Node;
 
 /// One administrative act. Empty texts are left out of the log.
 #[derive(Clone, Debug, Default)]

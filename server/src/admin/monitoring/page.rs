@@ -4,6 +4,7 @@ use std::fmt::{self, Debug};
 use std::sync::Arc;
 
 use holdfast_cluster::durations::{BOUNDS_MICROS, DurationCounts, Durations};
+use holdfast_node::metrics::Counts;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
@@ -15,7 +16,6 @@ use crate::admin::pb;
 use crate::admin::pb::admin_server::Admin;
 use crate::admin::pb::node::Standing;
 use crate::admin::service::AdminService;
-use crate::metrics::Counts;
 
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 
@@ -266,10 +266,10 @@ fn histogram(counts: &DurationCounts) -> (f64, u64, Vec<(f64, u64)>) {
 mod tests {
     use std::time::Duration;
 
+    use holdfast_node::metrics::OpcodeCounts;
     use holdfast_proto::opcode::Opcode;
 
     use super::*;
-    use crate::metrics::OpcodeCounts;
 
     #[test]
     fn the_page_is_in_the_format_of_prometheus() {

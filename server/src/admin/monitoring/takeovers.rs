@@ -7,9 +7,8 @@ use std::time::Duration;
 use holdfast_cluster::command::NodeLife;
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::state::{NodeEnd, NodeStatus, State};
+use holdfast_node::Node;
 use tokio::time::Instant;
-
-use crate::node::Node;
 
 /// How often the state of the nodes is read.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,10 +58,10 @@ impl LastLive {
 mod tests {
     use holdfast_cluster::command::{Command, FenceProof};
     use holdfast_cluster::handle::Cluster;
+    use holdfast_node::testing::LocalCluster;
     use holdfast_proto::types::NodeId;
 
     use super::*;
-    use crate::smb::testing::LocalCluster;
 
     #[test]
     fn a_node_counts_as_lost_until_it_is_fenced() {

@@ -11,13 +11,13 @@ use holdfast_cluster::command::{
     UserSettings,
 };
 use holdfast_cluster::state::{GroupRecord, ShareRecord, State, UserRecord};
+use holdfast_node::auth::{groups_in_settings, keytab, sid_of, sid_of_group};
 use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::admin::audit;
 use crate::admin::users::members_by_group;
-use crate::auth::{groups_in_settings, keytab, sid_of, sid_of_group};
 
 /// The version of the format. Files with another one are refused.
 pub(super) const FORMAT: u32 = 1;
@@ -455,9 +455,9 @@ mod hex {
 mod tests {
     use holdfast_cluster::command::Command;
     use holdfast_cluster::handle::Cluster;
+    use holdfast_node::testing::LocalCluster;
 
     use super::*;
-    use crate::smb::testing::LocalCluster;
 
     fn example() -> String {
         let cluster = LocalCluster::new();

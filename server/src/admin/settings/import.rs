@@ -8,6 +8,7 @@ use holdfast_cluster::command::{Command, SubmitId, UserSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::state::{Entry, ShareRecord, State, UserRecord, limits};
+use holdfast_node::auth::{groups_in_settings, sid_of, sid_of_group};
 use holdfast_proto::types::{FoldedName, Incarnation, Sid};
 use tonic::Status;
 
@@ -17,7 +18,6 @@ use crate::admin::pb;
 use crate::admin::pb::import_step::Kind;
 use crate::admin::refusals::{refused, unanswered};
 use crate::admin::users::members_by_group;
-use crate::auth::{groups_in_settings, sid_of, sid_of_group};
 
 /// How many changes are submitted at the same time.
 const AT_A_TIME: usize = 32;
@@ -346,11 +346,11 @@ where
 #[cfg(test)]
 mod tests {
     use holdfast_cluster::command::{DomainSettings, Keytab, NtlmRule, ShareEntry, ShareSettings};
+    use holdfast_node::auth::groups_of;
+    use holdfast_node::testing::LocalCluster;
     use holdfast_proto::types::AccessMask;
 
     use super::*;
-    use crate::auth::groups_of;
-    use crate::smb::testing::LocalCluster;
 
     /// One key for `f@R`.
     const KEYTAB: &[u8] =

@@ -490,10 +490,10 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
+    use holdfast_node::testing::LocalCluster;
     use tempfile::TempDir;
 
     use super::*;
-    use crate::smb::testing::LocalCluster;
 
     const ID: VolumeId = VolumeId(1);
     /// The cluster id of [`LocalCluster`].

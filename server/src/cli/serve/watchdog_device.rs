@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::WatchdogFeeder;
+use holdfast_node::Node;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::assembly::Error;
-use crate::node::Node;
 
 /// Arms the configured device, if there is one. The node has joined, and serves no client yet.
 pub(super) fn arm(config: &NodeConfig, node: &Node) -> Result<Option<WatchdogFeeder>, Error> {

@@ -3,6 +3,11 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::connection::Connection;
+use holdfast_node::framing::{Inbound, InboundProtection, Misuse, SessionSecurity};
+use holdfast_node::request::{Failure, OpenUse, Pending, RequestInfo};
+use holdfast_node::session::{Session, TreeConnect};
 use holdfast_proto::NtStatus;
 #[cfg(feature = "smbtorture")]
 use holdfast_proto::fsctl::CtlCode;
@@ -14,11 +19,6 @@ use holdfast_proto::types::{Dialect, SessionId};
 
 use super::Call;
 use super::table::{self, Needs, Row};
-use crate::framing::{Inbound, InboundProtection, Misuse, SessionSecurity};
-use crate::node::Node;
-use crate::node::connection::Connection;
-use crate::node::request::{Failure, OpenUse, Pending, RequestInfo};
-use crate::node::session::{Session, TreeConnect};
 
 /// The ids that apply to a request: its own, or those of the request before it in a compound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,6 +6,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
+use holdfast_node::Node;
+use holdfast_node::connection::Connection;
+use holdfast_node::framing::Misuse;
+use holdfast_node::limits;
+use holdfast_node::request::{
+    ConnectionContext, Failure, HandlerResult, Pending, PipeContext, Reply, RequestContext,
+    RequestInfo, SessionContext,
+};
+use holdfast_node::rpc::PipeOpen;
+use holdfast_node::session::{Counted, LocalOpen, Session, SessionOpen, TreeConnect};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::Header;
@@ -14,16 +24,6 @@ use holdfast_proto::msg::{FileId, IoctlRequest, Message};
 use holdfast_proto::types::OpenId;
 
 use super::OnOpen;
-use crate::framing::Misuse;
-use crate::limits;
-use crate::node::Node;
-use crate::node::connection::Connection;
-use crate::node::request::{
-    ConnectionContext, Failure, HandlerResult, Pending, PipeContext, Reply, RequestContext,
-    RequestInfo, SessionContext,
-};
-use crate::node::session::{Counted, LocalOpen, Session, SessionOpen, TreeConnect};
-use crate::rpc::PipeOpen;
 #[cfg(feature = "smbtorture")]
 use crate::smb::handlers::force_unacked_timeout;
 use crate::smb::handlers::{flush, network_interfaces, validate_negotiate};

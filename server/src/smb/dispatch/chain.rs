@@ -5,6 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
+use holdfast_node::Node;
+use holdfast_node::connection::{Connection, OutboundFrame};
+use holdfast_node::framing::{Inbound, Outgoing, seal};
+use holdfast_node::limits;
+use holdfast_node::metrics::RequestEnd;
+use holdfast_node::request::{Failure, Given, HandlerResult, OpenUse, Pending, Reply};
+use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags, HeaderForm};
 use holdfast_proto::msg::{CloseRequest, ErrorResponse, FileId, QueryInfoRequest, Response};
@@ -18,13 +25,6 @@ use super::on_open::explicit_file_id;
 use super::reply_protection::ReplyProtection;
 use super::undelivered_opens::UndeliveredOpens;
 use super::{OnOpen, Started};
-use crate::framing::{Inbound, Outgoing, seal};
-use crate::limits;
-use crate::metrics::RequestEnd;
-use crate::node::Node;
-use crate::node::connection::{Connection, OutboundFrame};
-use crate::node::request::{Failure, Given, HandlerResult, OpenUse, Pending, Reply};
-use crate::node::session::{LocalOpen, SessionOpen};
 use crate::smb::handlers::query_info::is_answered_by_entry;
 
 /// A response that is ready to be sent.

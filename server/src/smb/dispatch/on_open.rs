@@ -1,12 +1,11 @@
 //! Requests that name an open: their FileId, and how much data they carry or ask for.
 
+use holdfast_node::framing::Inbound;
 use holdfast_proto::msg::{
     ChangeNotifyRequest, CloseRequest, FileId, FlushRequest, IoctlRequest, LockRequest, Message,
     QueryDirectoryRequest, QueryInfoRequest, ReadRequest, SetInfoRequest, WriteRequest,
 };
 use holdfast_proto::opcode::Opcode;
-
-use crate::framing::Inbound;
 
 /// A request on an open.
 pub trait OnOpen: Message + Send + 'static {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use holdfast_node::connection::Connection;
+use holdfast_node::framing::{Inbound, InboundProtection, OutgoingProtection, SessionSecurity};
+
 use super::admit::{Sender, Signature};
-use crate::framing::{Inbound, InboundProtection, OutgoingProtection, SessionSecurity};
-use crate::node::connection::Connection;
 
 /// Protection of a response, with keys that outlive their session's table entry.
 #[derive(Clone)]

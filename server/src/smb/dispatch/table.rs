@@ -1,9 +1,9 @@
 //! The table of opcodes: what each of them needs, and its handler.
 
+use holdfast_node::request::Failure;
 use holdfast_proto::opcode::Opcode;
 
 use super::{Call, Started};
-use crate::node::request::Failure;
 use crate::smb::handlers;
 use crate::smb::handlers::{negotiate, session_setup, tree_connect, tree_disconnect};
 

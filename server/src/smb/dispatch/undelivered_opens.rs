@@ -5,13 +5,12 @@
 use std::slice;
 use std::sync::Arc;
 
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::opens::teardown;
+use holdfast_node::session::LocalOpen;
+use holdfast_node::{Node, duties};
 use tokio::sync::oneshot;
 use tracing::info;
-
-use crate::node::active_work::WorkItem;
-use crate::node::opens::teardown;
-use crate::node::session::LocalOpen;
-use crate::node::{Node, duties};
 
 /// Opens that responses give to the client, until their frame is written.
 #[derive(Default)]

@@ -1,6 +1,9 @@
 //! What clients do on shares, for the audit log. On a share that is not audited, only a number is compared.
 
 use holdfast_host::audit::{AuditEvent, AuditKind};
+use holdfast_node::Node;
+use holdfast_node::request::{Failure, HandlerResult, RequestContext, SessionContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileDispositionInformation, FileDispositionInformationEx, FileRenameInformation,
@@ -10,10 +13,6 @@ use holdfast_proto::msg::set_info::{InfoType, SetInfoRequest};
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CompletionFilter, CreateAction, CreateOptions};
 use holdfast_proto::wire::Reader;
-
-use crate::node::Node;
-use crate::node::request::{Failure, HandlerResult, RequestContext, SessionContext};
-use crate::node::session::LocalOpen;
 
 /// What a CREATE requests, kept for its event.
 pub(super) struct Asked {

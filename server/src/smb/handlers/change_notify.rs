@@ -6,16 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::change_notify;
+use holdfast_node::change_notify::{Asked, Told, Waiting, Wanted};
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::change_notify::{
     ChangeNotifyFlags, ChangeNotifyRequest, ChangeNotifyResponse,
 };
 use holdfast_proto::types::AccessMask;
-
-use crate::node::change_notify;
-use crate::node::change_notify::{Asked, Told, Waiting, Wanted};
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Serves a CHANGE_NOTIFY.
 pub async fn handle(

@@ -3,20 +3,20 @@
 use holdfast_cluster::command::{Command, Place};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::caching::break_wait;
+use holdfast_node::duties;
+use holdfast_node::opens::descriptors::Unreached;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, syncs};
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::{LocalOpen, SessionOpen};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::close::{CloseFlags, CloseRequest, CloseResponse};
 use holdfast_proto::types::{CreateOptions, FileKey};
 use holdfast_vfs::{FileStat, VfsError, VfsResult};
 use tracing::warn;
 
-use crate::node::active_work::WorkItem;
-use crate::node::caching::break_wait;
-use crate::node::duties;
-use crate::node::opens::descriptors::Unreached;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, syncs};
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::{LocalOpen, SessionOpen};
 use crate::smb::handlers::audit;
 
 /// Serves a CLOSE of a file or directory.

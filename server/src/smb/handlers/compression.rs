@@ -1,15 +1,15 @@
 //! FSCTL_GET_COMPRESSION and FSCTL_SET_COMPRESSION ([MS-FSA] 2.1.5.10.9, 2.1.5.10.30): no file is
 //! compressed, and none can be. ReFS answers the same (<130>).
 
-use crate::node::session::LocalOpen;
 use bytes::Bytes;
+use holdfast_node::request::HandlerResult;
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CompressionFormat, CompressionState, FsctlPayload};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::AccessMask;
 
 use super::ioctl::reply;
-use crate::node::request::HandlerResult;
 
 /// Returns how a file is compressed.
 pub(super) fn tell(open: &LocalOpen, request: &IoctlRequest) -> HandlerResult {

@@ -5,6 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::OpenRef;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, gated_io};
+use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{DuplicateExtents, FsctlPayload};
 use holdfast_proto::msg::ioctl::IoctlRequest;
@@ -13,10 +17,6 @@ use holdfast_vfs::FileStat;
 
 use super::held_times;
 use super::ioctl::reply;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, gated_io};
-use crate::node::request::{HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 pub(super) async fn handle(
     ctx: &RequestContext,

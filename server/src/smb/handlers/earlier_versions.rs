@@ -2,6 +2,8 @@
 //! contain a file.
 
 use holdfast_cluster::command::Place;
+use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, SrvSnapshotArray};
 use holdfast_proto::msg::ioctl::IoctlRequest;
@@ -9,8 +11,6 @@ use holdfast_proto::types::FileTime;
 use holdfast_vfs::{VfsError, VolumePath, foreign_names, is_stream};
 
 use super::ioctl::reply;
-use crate::node::request::{Failure, HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Minimum size of the client's buffer.
 const ROOM_MIN: u32 = 16;

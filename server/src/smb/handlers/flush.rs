@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use holdfast_node::opens::syncs;
+use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::flush::{FlushRequest, FlushResponse};
 use holdfast_proto::types::AccessMask;
-
-use crate::node::opens::syncs;
-use crate::node::request::{HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Serves a FLUSH of a file or directory.
 pub async fn handle(

@@ -1,10 +1,9 @@
 //! FSCTL_SMBTORTURE_FORCE_UNACKED_TIMEOUT: lets Samba's tests simulate a failed channel without a
 //! packet filter. The request needs no session.
 
+use holdfast_node::request::{ConnectionContext, HandlerResult, Reply};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
-
-use crate::node::request::{ConnectionContext, HandlerResult, Reply};
 
 /// Treats the connection as one on which nothing arrives.
 pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> HandlerResult {

@@ -3,9 +3,8 @@
 
 use std::future::Future;
 
+use holdfast_node::session::{HeldTimes, LocalOpen};
 use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
-
-use crate::node::session::{HeldTimes, LocalOpen};
 
 /// Changes a file, and then restores the times that the open holds.
 pub(super) async fn keep<T>(

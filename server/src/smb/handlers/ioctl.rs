@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::change_notify;
+use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::msg::FileId;
@@ -12,9 +15,6 @@ use super::{
     compression, duplicate_extents, earlier_versions, object_id, reparse_point, resiliency,
     server_copy, sparse, trim,
 };
-use crate::node::change_notify;
-use crate::node::request::{HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Serves an IOCTL of a file, directory or tree connect.
 pub async fn handle(

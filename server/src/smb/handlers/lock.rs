@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, LockRange, LockSequence};
 use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_node::caching::barrier::Unpassed;
+use holdfast_node::caching::{barrier, break_wait};
+use holdfast_node::limits;
+use holdfast_node::request::submit::{Settled, settle};
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::lock::{LockElement, LockFlags, LockRequest, LockResponse};
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
 use holdfast_proto::types::AccessMask;
 use tracing::warn;
-
-use crate::limits;
-use crate::node::caching::barrier::Unpassed;
-use crate::node::caching::{barrier, break_wait};
-use crate::node::request::submit::{Settled, settle};
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// What a LOCK asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,10 +1,9 @@
 //! LOGOFF ([MS-SMB2] 3.3.5.6): the session ends; its durable opens stay for their client.
 
 use holdfast_cluster::command::EndHow;
+use holdfast_node::request::{HandlerResult, Reply, SessionContext};
+use holdfast_node::session::end_session;
 use holdfast_proto::msg::{LogoffRequest, LogoffResponse};
-
-use crate::node::request::{HandlerResult, Reply, SessionContext};
-use crate::node::session::end_session;
 
 /// Ends the session.
 pub async fn handle(context: SessionContext, _request: LogoffRequest) -> HandlerResult {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use holdfast_node::request::{HandlerResult, PipeContext};
+use holdfast_node::rpc::PipeOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::OplockBreakAcknowledgment;
-
-use crate::node::request::{HandlerResult, PipeContext};
-use crate::rpc::PipeOpen;
 
 mod audit;
 pub mod change_notify;

@@ -2,14 +2,13 @@
 //! connections of its session.
 
 use holdfast_host::addresses::Interface;
+use holdfast_node::request::{ConnectionContext, HandlerResult, Reply};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::network_interface_info::InterfaceCapability;
 use holdfast_proto::fsctl::{FsctlPayload, NetworkInterface, NetworkInterfaceInfo};
 use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
 use holdfast_proto::msg::negotiate::GlobalCapabilities;
-
-use crate::node::request::{ConnectionContext, HandlerResult, Reply};
 
 /// Returns this node's own addresses.
 pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> HandlerResult {

@@ -1,14 +1,14 @@
 //! Object ids ([MS-FSA] 2.1.5.10.1, 2.1.5.10.13). Every file has one from the beginning. It is
 //! derived from the file's key in the cluster, so that every node returns the same.
 
+use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ObjectIdBuffer};
 use holdfast_proto::msg::ioctl::IoctlRequest;
 use holdfast_proto::types::{Guid, VolumeId};
 
 use super::ioctl::reply;
-use crate::node::request::{HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Size of the response: a FILE_OBJECTID_BUFFER ([MS-FSCC] 2.1.3).
 const LENGTH: u32 = 64;

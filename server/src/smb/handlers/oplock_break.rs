@@ -3,14 +3,13 @@
 use holdfast_cluster::command::{Command, LeaseName};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::level_of_state;
+use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::session::SessionOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::oplock_break::{
     LeaseBreak, OplockBreak, OplockBreakAcknowledgment, OplockBreakResponse,
 };
 use holdfast_proto::types::OplockLevel;
-
-use crate::node::request::{HandlerResult, Reply, RequestContext};
-use crate::node::session::SessionOpen;
 
 /// Serves an acknowledgement.
 pub async fn handle(ctx: RequestContext, request: OplockBreakAcknowledgment) -> HandlerResult {

@@ -9,6 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use holdfast_cluster::command::{Command, Durability};
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::access;
+use holdfast_node::limits;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::{LocalOpen, SearchState};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::info::FileInformationClass;
@@ -23,12 +29,6 @@ use holdfast_vfs::{
 };
 use tokio::time::Instant;
 
-use crate::access;
-use crate::limits;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::{LocalOpen, SearchState};
 use crate::smb::handlers::create::links;
 use crate::smb::handlers::wildcard;
 

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use holdfast_node::limits;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::gated_io;
+use holdfast_node::request::{HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::read::{Channel, ReadRequest, ReadResponse};
 use holdfast_proto::types::AccessMask;
-
-use crate::limits;
-use crate::node::opens::gate::Io;
-use crate::node::opens::gated_io;
-use crate::node::request::{HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Serves a READ of a file.
 pub async fn handle(

@@ -5,6 +5,10 @@
 //! A reparse point may have extended attributes, as on recent versions of NTFS: WSL needs both.
 
 use bytes::Bytes;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ReparsePoint, ReparseTag};
 use holdfast_proto::msg::ioctl::IoctlRequest;
@@ -12,10 +16,6 @@ use holdfast_proto::types::{AccessMask, CompletionFilter};
 use holdfast_vfs::VfsFile;
 
 use super::ioctl::reply;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Maximum size of a reparse point in bytes.
 const SIZE_MAX: usize = 16_384;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FsctlPayload, ResiliencyRequest};
 use holdfast_proto::msg::ioctl::IoctlRequest;
@@ -12,8 +14,6 @@ use holdfast_proto::types::Dialect;
 
 use super::ioctl::reply;
 use super::set_info::position;
-use crate::node::request::{HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// MaxResiliencyTimeout, in seconds (<226>).
 const SECONDS_MAX: u32 = 300;

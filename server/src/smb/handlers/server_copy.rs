@@ -3,6 +3,11 @@
 
 use std::sync::Arc;
 
+use holdfast_node::limits;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, gated_io, syncs};
+use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
     CtlCode, FsctlPayload, SrvCopychunk, SrvCopychunkCopy, SrvCopychunkResponse,
@@ -14,11 +19,6 @@ use holdfast_proto::types::{AccessMask, OpenId};
 use super::held_times;
 use super::ioctl::reply;
 use super::write::{AT_END, may_overwrite, put};
-use crate::limits;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, gated_io, syncs};
-use crate::node::request::{Failure, HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Returns the key of an open. It is the open's number in the cluster, so it is valid as long as
 /// the open exists, whichever node serves it.

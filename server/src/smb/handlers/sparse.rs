@@ -4,6 +4,11 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use holdfast_node::limits;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, gated_io};
+use holdfast_node::request::{Failure, HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::file_range::FILE_RANGE_SIZE;
 use holdfast_proto::fsctl::{
@@ -14,11 +19,6 @@ use holdfast_proto::types::{AccessMask, CompletionFilter};
 
 use super::held_times;
 use super::ioctl::reply;
-use crate::limits;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, gated_io};
-use crate::node::request::{Failure, HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Maximum number of bytes that are zeroed at once ([MS-FSA] 2.1.5.10.39), so that other requests
 /// for the file need not wait for the whole range.

@@ -3,6 +3,12 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::ShareSettings;
+use holdfast_node::Node;
+use holdfast_node::framing::Misuse;
+use holdfast_node::request::nt_status;
+use holdfast_node::request::{Failure, Given, HandlerResult, Reply, SessionContext};
+use holdfast_node::rpc::IPC_SHARE;
+use holdfast_node::session::{Tree, TreeConnect, audit_of, maximal_access};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType};
 use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
@@ -11,12 +17,6 @@ use holdfast_proto::types::{AccessMask, Dialect, ShareId};
 use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
 use tracing::{error, info};
 
-use crate::framing::Misuse;
-use crate::node::Node;
-use crate::node::request::nt_status;
-use crate::node::request::{Failure, Given, HandlerResult, Reply, SessionContext};
-use crate::node::session::{Tree, TreeConnect, audit_of, maximal_access};
-use crate::rpc::IPC_SHARE;
 use crate::smb::handlers::audit;
 
 /// The longest name of a share ([MS-FSCC] 2.1.6).

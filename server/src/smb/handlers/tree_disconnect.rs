@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::request::{HandlerResult, PipeContext, Reply, RequestContext};
+use holdfast_node::session::{Session, end_tree};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{TreeDisconnectRequest, TreeDisconnectResponse};
-
-use crate::node::Node;
-use crate::node::request::{HandlerResult, PipeContext, Reply, RequestContext};
-use crate::node::session::{Session, end_tree};
 
 /// Ends a tree connect to a share of files.
 pub async fn handle(context: RequestContext, _request: TreeDisconnectRequest) -> HandlerResult {

@@ -5,6 +5,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{FileLevelTrim, FileLevelTrimOutput, FsctlPayload};
 use holdfast_proto::msg::ioctl::IoctlRequest;
@@ -12,8 +14,6 @@ use holdfast_proto::types::AccessMask;
 
 use super::ioctl::reply;
 use super::sparse::zero_range;
-use crate::node::request::{HandlerResult, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Only whole pages are trimmed.
 const PAGE: u64 = 4096;

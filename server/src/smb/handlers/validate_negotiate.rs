@@ -1,12 +1,11 @@
 //! FSCTL_VALIDATE_NEGOTIATE_INFO ([MS-SMB2] 3.3.5.15.12): detects changed NEGOTIATE messages in
 //! dialects without a preauthentication hash.
 
+use holdfast_node::framing::Negotiation;
+use holdfast_node::request::{ConnectionContext, Failure, HandlerResult, Reply};
 use holdfast_proto::fsctl::{FsctlPayload, ValidateNegotiateInfoRequest};
 use holdfast_proto::msg::FileId;
 use holdfast_proto::msg::ioctl::{IoctlRequest, IoctlResponse};
-
-use crate::framing::Negotiation;
-use crate::node::request::{ConnectionContext, Failure, HandlerResult, Reply};
 
 /// Confirms what was negotiated, or closes the connection.
 pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> HandlerResult {

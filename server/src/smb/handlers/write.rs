@@ -4,6 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::change_notify;
+use holdfast_node::limits;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, gated_io, syncs};
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::write::{Channel, WriteFlags, WriteRequest, WriteResponse};
 use holdfast_proto::types::{AccessMask, CreateOptions, Dialect};
@@ -12,12 +18,6 @@ use holdfast_vfs::VfsError;
 use super::held_times;
 use super::read::check_range;
 use super::set_info::open_mode;
-use crate::limits;
-use crate::node::change_notify;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, gated_io, syncs};
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 
 /// Offset that stands for the end of the file ([MS-FSA] 2.1.5.4).
 pub(super) const AT_END: u64 = u64::MAX;

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::Header;
 use holdfast_proto::msg::create::{
@@ -21,9 +23,8 @@ use holdfast_proto::types::{
     AccessMask, CreateDisposition, Guid, LeaseState, OplockLevel, SessionId, ShareAccess,
 };
 
-use crate::node::Node;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{lock, node, open};
+use crate::smb::wire_client::WireClient;
 
 /// What another client does while the holder is away.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

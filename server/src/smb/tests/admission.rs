@@ -8,6 +8,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_node::Node;
+use holdfast_node::auth::{HostUsers, NameServiceError, UnixIds};
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::msg::{
@@ -19,12 +24,8 @@ use holdfast_vfs::unix_rights::{Account, UnixRights};
 use holdfast_vfs::{OpenAccess, Vfs, VolumePath};
 use tempfile::TempDir;
 
-use crate::auth::{HostUsers, NameServiceError, UnixIds};
-use crate::node::Node;
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 pub(super) fn accept_unsigned(cluster: &LocalCluster, share: &str) {
     let settings = cluster.state().share_by_name(share).expect("a share").settings.clone();

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{AppInstanceId, AppInstanceVersion, CreateContexts};
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, OplockLevel, SessionId};
 
-use crate::node::Node;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 /// Connects a client with a ClientGuid of its own.
 async fn client(node: &Arc<Node>, guid: u8) -> WireClient {

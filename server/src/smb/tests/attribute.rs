@@ -13,8 +13,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_proto::wire::{Reader, Writer};
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 fn encoded(information: &impl Information) -> Bytes {
     let mut w = Writer::new();

@@ -3,6 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node::Node;
+use holdfast_node::opens::gate::{Io, Permit};
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass;
@@ -16,13 +21,9 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel, ShareAccess};
 use tokio::time::{sleep, timeout};
 
-use crate::node::Node;
-use crate::node::opens::gate::{Io, Permit};
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::info::{encoded, set};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 const SOON: Duration = Duration::from_secs(3);
 

@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::framing::{Inbound, InboundProtection};
+use holdfast_node::limits;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::Header;
 use holdfast_proto::msg::lock::LockFlags;
 use holdfast_proto::msg::{EchoRequest, FileId, ReadRequest, Request, WriteRequest};
 use holdfast_proto::opcode::Opcode;
 
-use crate::framing::{Inbound, InboundProtection};
-use crate::limits;
 use crate::smb::dispatch::run_chain;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// Sends a request that is padded to a message of `length` bytes.
 async fn send_long(client: &mut WireClient, request: impl Into<Request>, length: usize) {

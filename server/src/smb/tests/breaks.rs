@@ -8,6 +8,9 @@ use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::limits::FILE_WAITS;
 use holdfast_cluster::state::{FileState, LeaseId};
+use holdfast_node::Node;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
 use holdfast_proto::msg::create::{
@@ -28,10 +31,8 @@ use holdfast_proto::types::{
     SessionId, ShareAccess,
 };
 
-use crate::node::Node;
-use crate::ports::Cluster;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 /// Opens or creates a file that all others may open, too.
 fn shared(name: &str, requested_oplock_level: OplockLevel) -> CreateRequest {

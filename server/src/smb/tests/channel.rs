@@ -5,6 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_node::Node;
+use holdfast_node::limits;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::msg::lock::LockFlags;
@@ -14,12 +19,8 @@ use holdfast_proto::msg::{
 };
 use holdfast_proto::types::{Dialect, SessionId, ShareAccess};
 
-use crate::limits;
-use crate::node::Node;
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// Binds another connection to the client's session.
 async fn bound(node: &Arc<Node>, first: &WireClient) -> WireClient {

@@ -12,8 +12,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateOptions, OplockLevel, SessionId, ShareAccess};
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// Sends requests as one chain, and returns the status of each.
 pub(super) async fn chain(client: &mut WireClient, requests: Vec<Request>) -> Vec<NtStatus> {

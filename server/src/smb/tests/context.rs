@@ -22,8 +22,8 @@ use holdfast_proto::types::{
 };
 use holdfast_proto::wire::Reader;
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
     match client.call(request).await {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::msg::lock::LockFlags;
@@ -19,9 +20,8 @@ use holdfast_proto::types::{
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 #[tokio::test]
 async fn a_lock_conflict_is_reported_only_by_an_up_to_date_replica() {

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_node::Node;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::FileDispositionInformation;
@@ -16,11 +18,9 @@ use holdfast_proto::types::{FileTime, Incarnation, NodeId, VolumeId};
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use holdfast_vfs::{Issuer, Named, Vfs, VfsError, VolumePath};
 
-use crate::node::Node;
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// A storage that counts how often files were opened for clients, and whose syncs can fail.
 #[derive(Default)]

@@ -3,6 +3,9 @@
 
 use bytes::Bytes;
 use holdfast_cluster::command::Command;
+use holdfast_node::limits;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::Smb1Negotiate;
 use holdfast_proto::frame::smb1_negotiate::SMB_2_002;
@@ -20,10 +23,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{Dialect, SessionId};
 
-use crate::limits;
-use crate::ports::Cluster;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open_file};
+use crate::smb::wire_client::WireClient;
 
 const ALL: [Dialect; 5] = [
     Dialect::SMB_2_0_2,

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing;
+use holdfast_node::{Node, places};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::AppleQuery;
 use holdfast_proto::msg::{
@@ -18,12 +21,10 @@ use holdfast_proto::types::{
 use holdfast_vfs::memory::MemoryVolume;
 use holdfast_vfs::{Named, RenameMode};
 
-use crate::node::{Node, places};
-use crate::ports::Vfs;
-use crate::smb::testing::{self, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::stream::{read, write};
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {

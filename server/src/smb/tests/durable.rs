@@ -9,6 +9,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::signal::Signal;
+use holdfast_node::Node;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::msg::create::{
@@ -28,11 +32,8 @@ use holdfast_proto::types::{
 use holdfast_vfs::VfsError;
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 
-use crate::node::Node;
-use crate::ports::Vfs;
-use crate::smb::testing;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 fn request(name: &str, level: OplockLevel, contexts: CreateContexts) -> CreateRequest {
     CreateRequest {

@@ -10,8 +10,8 @@ use holdfast_proto::msg::{CloseRequest, FileId, QueryInfoRequest, Response};
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::CompletionFilter;
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 /// StructureSize 9, OutputBufferOffset 72, OutputBufferLength 0.
 const EMPTY_OUTPUT: [u8; 8] = [9, 0, 72, 0, 0, 0, 0, 0];

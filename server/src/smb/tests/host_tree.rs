@@ -12,6 +12,7 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ReparsePoint, SymbolicLink};
 use holdfast_proto::info::FileInformationClass;
@@ -28,10 +29,9 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::open;
+use crate::smb::wire_client::WireClient;
 
 /// Connects a client to a share. `follow_links` is set if the server follows links there.
 async fn client(scratch: &TempDir, follow_links: bool) -> WireClient {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_node::Node;
+use holdfast_node::testing::PanicWatch;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::info::file::{EaEntry, FileFullEaInformation, FileRenameInformation};
@@ -23,9 +25,8 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_proto::wire::Writer;
 
-use crate::node::Node;
-use crate::smb::testing::{PanicWatch, WireClient};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// A response that takes longer counts as missing.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use holdfast_cluster::command::{Command, FenceProof, NodeLife};
 use holdfast_cluster::outcome::BrokenLease;
+use holdfast_node::Node;
+use holdfast_node::caching::break_wait;
+use holdfast_node::opens::gate::{Io, Permit};
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
@@ -16,13 +22,8 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, Guid, NodeId, Session
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use crate::node::Node;
-use crate::node::caching::break_wait;
-use crate::node::opens::gate::{Io, Permit};
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::node;
+use crate::smb::wire_client::WireClient;
 
 fn open(create_disposition: CreateDisposition) -> CreateRequest {
     CreateRequest {

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SetSparse};
 use holdfast_proto::info::file::{
@@ -29,12 +31,10 @@ use holdfast_proto::wire::{Reader, Writer};
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use holdfast_vfs::{Vfs, VfsError};
 
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::rights::user;
 use crate::smb::tests::stream::{ioctl, write};
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 pub(super) fn set(file_id: FileId, class: Class, buffer: impl Into<Bytes>) -> SetInfoRequest {
     SetInfoRequest {

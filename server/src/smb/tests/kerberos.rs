@@ -14,6 +14,12 @@ use futures::future::join_all;
 use holdfast_cluster::command::{Command, DomainSettings, NtlmRule, UserSettings};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::version;
+use holdfast_node::Node;
+use holdfast_node::auth::{Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep};
+use holdfast_node::limits;
+use holdfast_node::ports::{Clock, Cluster};
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, LogCapture, PASSWORD, StillClock, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::auth::spnego::{Mechanism, NegTokenInit};
@@ -25,16 +31,9 @@ use holdfast_proto::msg::{CreateContexts, CreateRequest, EchoRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid, SessionId, Sid};
 use tracing::level_filters::LevelFilter;
 
-use crate::auth::{Authenticator, Kerberos, Signatures, Ticket, TicketError, TicketStep};
-use crate::limits;
-use crate::node::Node;
-use crate::ports::{Clock, Cluster};
-use crate::smb::testing;
-use crate::smb::testing::{
-    LocalCluster, LogCapture, PASSWORD, SESSION_KEY, StillClock, USER, WireClient,
-};
 use crate::smb::tests::admission::accept_unsigned;
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::{SESSION_KEY, WireClient};
 
 /// The data that a Samba domain controller has sent for the user `HF\alice`.
 const PAC: &str = include_str!("../../../../proto/testdata/auth_pac/samba_controller.txt");

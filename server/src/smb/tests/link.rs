@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::Node;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileBasicInformation, FileDispositionInformation, FileLinkInformation, FileNameInformation,
@@ -24,11 +26,9 @@ use holdfast_proto::wire::Reader;
 use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
-use crate::node::Node;
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{open, open_file};
+use crate::smb::wire_client::WireClient;
 
 fn node() -> (Arc<Node>, StorageControl) {
     let volume = MemoryVolume::new(VolumeId(1));

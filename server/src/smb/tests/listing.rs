@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_node::Node;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::{
@@ -22,10 +24,9 @@ use holdfast_proto::types::{
 };
 use tokio::time::timeout;
 
-use crate::node::Node;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 const DIRECTORY: Guid = Guid([1; 16]);
 const FILE: Guid = Guid([2; 16]);

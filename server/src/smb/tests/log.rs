@@ -1,6 +1,7 @@
 //! What the log contains about clients that are refused: who they are and why, but no secrets.
 
 use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_node::testing::{LogCapture, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::header::HeaderFlags;
@@ -11,8 +12,8 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use tracing::level_filters::LevelFilter;
 
-use crate::smb::testing::{LogCapture, PASSWORD, SESSION_KEY, USER, WireClient};
 use crate::smb::tests::{node, open_file};
+use crate::smb::wire_client::{SESSION_KEY, WireClient};
 
 /// Sends a request that is neither signed nor encrypted.
 async fn send_plain(client: &mut WireClient, request: impl Into<Request>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
@@ -20,7 +21,7 @@ use super::compound::{chain, read_attributes};
 use super::info::{open_with, rename};
 use super::naming::names;
 use super::{open, open_file};
-use crate::smb::testing::{self, WireClient};
+use crate::smb::wire_client::WireClient;
 
 /// A storage that counts its operations.
 #[derive(Default)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::sync::Arc;
 
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass;
 use holdfast_proto::info::directory::{DirectoryClass, decode_listing};
@@ -16,9 +17,8 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::open;
+use crate::smb::wire_client::WireClient;
 
 const NAMES: usize = 100_000;
 /// Size of a response that one credit pays for.

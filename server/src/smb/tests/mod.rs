@@ -13,6 +13,7 @@ pub mod attribute;
 pub mod barrier;
 #[cfg(test)]
 pub mod bounds;
+mod break_delivery;
 #[cfg(test)]
 pub mod breaks;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub mod dialect;
 pub mod directory_rename;
 #[cfg(test)]
 pub mod durable;
+mod duties;
 #[cfg(test)]
 pub mod empty_output;
 #[cfg(test)]
@@ -72,6 +74,7 @@ pub mod rights;
 pub mod sequence;
 #[cfg(test)]
 pub mod session;
+mod session_end;
 #[cfg(test)]
 pub mod share_access;
 #[cfg(test)]
@@ -96,6 +99,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_node::Node;
+use holdfast_node::ports::{Cluster, Vfs};
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::Smb1Negotiate;
 use holdfast_proto::frame::smb1_negotiate::SMB_2_WILDCARD;
@@ -115,10 +122,7 @@ use holdfast_proto::types::{
 };
 use holdfast_vfs::memory::MemoryVolume;
 
-use crate::node::Node;
-use crate::ports::{Cluster, Vfs};
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
+use crate::smb::wire_client::WireClient;
 
 pub(super) fn node() -> (Arc<Node>, Arc<LocalCluster>) {
     let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
@@ -202,7 +206,7 @@ async fn a_wrong_password_is_refused_after_a_delay() {
     };
     let (wrong, unknown) = tokio::join!(attempt(USER, "Secret"), attempt("nobody", PASSWORD));
     assert_eq!((wrong, unknown), (NtStatus::LOGON_FAILURE, NtStatus::LOGON_FAILURE));
-    assert!(begun.elapsed() >= crate::limits::LOGON_DELAY);
+    assert!(begun.elapsed() >= holdfast_node::limits::LOGON_DELAY);
     assert_eq!(cluster.state().sessions().count(), 0);
 }
 

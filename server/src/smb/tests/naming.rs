@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_node::Node;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, decode_listing};
 use holdfast_proto::info::file::FileNameInformation;
@@ -13,10 +14,9 @@ use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareA
 use holdfast_proto::wire::Reader;
 use holdfast_vfs::short_names::short_name;
 
-use crate::node::Node;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 const LONG: &str = "Annual report.docx";
 

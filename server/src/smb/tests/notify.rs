@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_node::limits;
+use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::{Header, HeaderFlags};
 use holdfast_proto::info::FileInformationClass as Class;
@@ -20,10 +22,8 @@ use holdfast_proto::types::{
     ShareAccess,
 };
 
-use crate::limits;
-use crate::ports::Cluster;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{info, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 const ANYTHING: CompletionFilter = CompletionFilter::ALL;
 

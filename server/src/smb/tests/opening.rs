@@ -5,6 +5,7 @@ use std::time::Duration;
 use holdfast_cluster::command::{Command, ShareSettings};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_node::limits;
 use holdfast_proto::NtStatus;
 use holdfast_proto::header::HeaderFlags;
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2, QueryMaximalAccess};
@@ -19,9 +20,8 @@ use holdfast_proto::types::{
     VolumeId,
 };
 
-use crate::limits;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn created(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
     let (header, response) = client.call(request).await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags};
 use holdfast_proto::msg::{CreateContexts, CreateRequest, FileId, Request, Response};
@@ -16,10 +17,9 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use tokio::time::timeout;
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::rename;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// A storage on which renames take some time.
 #[derive(Default)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::token;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, SrvSnapshotArray};
@@ -23,9 +24,8 @@ use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::{SnapshotPattern, Vfs};
 use tempfile::TempDir;
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn create(client: &mut WireClient, request: CreateRequest) -> Result<FileId, NtStatus> {
     match client.call(request).await {

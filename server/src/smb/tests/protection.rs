@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use holdfast_cluster::command::Command;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::frame::TRANSFORM_HEADER_SIZE;
 use holdfast_proto::header::{Header, HeaderFlags};
@@ -12,8 +13,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::node;
+use crate::smb::wire_client::WireClient;
 
 #[tokio::test]
 async fn encrypted_shares_require_encryption() {

@@ -1,6 +1,7 @@
 //! Opens that outlive their connection because their client has requested that later ([MS-SMB2]
 //! 3.3.5.15.9, 3.3.7.1), and the values that are kept with them.
 
+use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest};
 use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
@@ -13,10 +14,9 @@ use holdfast_proto::msg::{CreateRequest, FileId, Response};
 use holdfast_proto::types::Dialect;
 use holdfast_proto::wire::Reader;
 
-use crate::ports::Cluster;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, set};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn ask(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus {
     let request = IoctlRequest {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_node::Node;
+use holdfast_node::testing::{LocalCluster, PASSWORD};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::info::file::FileAccessInformation;
@@ -19,9 +21,8 @@ use holdfast_proto::types::{
 };
 use holdfast_proto::wire::Reader;
 
-use crate::node::Node;
-use crate::smb::testing::{LocalCluster, PASSWORD, WireClient};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 const READ: AccessMask = AccessMask::FILE_GENERIC_READ;
 const OWNER_DACL: SecurityInformation =

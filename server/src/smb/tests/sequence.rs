@@ -1,6 +1,8 @@
 //! Requests that a client sends before and after it has lost a channel ([MS-SMB2] 3.3.5.2.10,
 //! 3.3.7.1).
 
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::HeaderFlags;
@@ -17,10 +19,9 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, Dialect, Guid};
 
-use crate::ports::Cluster;
-use crate::smb::testing::{PASSWORD, USER, WireClient};
 use crate::smb::tests::info::{encoded, set};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// Sends a request with this ChannelSequence, and the replay flag if it is set.
 async fn send_at(

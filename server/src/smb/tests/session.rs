@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::command::{Command, UserSettings};
+use holdfast_node::Node;
+use holdfast_node::ports::{Clock, Cluster, Random, Vfs};
+use holdfast_node::tasks::reconciler::Reconciler;
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::header::HeaderFlags;
@@ -22,12 +27,8 @@ use holdfast_proto::types::{
 };
 use holdfast_vfs::memory::MemoryVolume;
 
-use crate::node::Node;
-use crate::ports::{Clock, Cluster, Random, Vfs};
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
-use crate::tasks::reconciler::Reconciler;
+use crate::smb::wire_client::WireClient;
 
 fn put_user(cluster: &LocalCluster, name: &str, password: &str, disabled: bool) {
     let nt_hash = *NtHash::of_password(password).expose();

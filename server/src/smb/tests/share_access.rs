@@ -5,6 +5,11 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, ShareEntry, ShareSettings, UserSettings};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::Node;
+use holdfast_node::access::SHARE_READ;
+use holdfast_node::auth::user_sid;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{self, LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::auth::ntlmv2::NtHash;
 use holdfast_proto::info::FileInformationClass;
@@ -22,12 +27,8 @@ use holdfast_proto::types::{
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 
-use crate::access::SHARE_READ;
-use crate::auth::user_sid;
-use crate::node::Node;
-use crate::ports::Cluster;
-use crate::smb::testing::{self, LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::{node, open};
+use crate::smb::wire_client::WireClient;
 
 fn add_user(cluster: &LocalCluster, name: &str) {
     let nt_hash = *NtHash::of_password(PASSWORD).expose();

@@ -6,6 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
+use holdfast_node::Node;
+use holdfast_node::limits::INTERIM_AFTER;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing::{self, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::CtlCode;
 use holdfast_proto::header::{Header, HeaderFlags};
@@ -29,13 +33,10 @@ use holdfast_proto::types::{
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
 use tokio::time::sleep;
 
-use crate::limits::INTERIM_AFTER;
-use crate::node::Node;
-use crate::ports::Vfs;
-use crate::smb::testing::{self, PASSWORD, USER, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::stream::write;
 use crate::smb::tests::{lock, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// Storage without latency until a test has prepared its files.
 #[derive(Default)]

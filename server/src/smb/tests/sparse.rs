@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
     AllocatedRanges, CtlCode, FileLevelTrim, FileLevelTrimOutput, FileRange, FsctlPayload,
@@ -20,11 +21,10 @@ use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{query, set};
 use crate::smb::tests::stream::{ioctl, read, write};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 async fn open_for(client: &mut WireClient, name: &str, desired_access: AccessMask) -> FileId {
     let request = CreateRequest { desired_access, share_access: ShareAccess(7), ..open(name) };

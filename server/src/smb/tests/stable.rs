@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{Command, ShareSettings};
+use holdfast_node::Node;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::FileModeInformation;
@@ -17,12 +20,9 @@ use holdfast_proto::types::{
 };
 use holdfast_vfs::memory::{MemoryVolume, StorageControl};
 
-use crate::node::Node;
-use crate::ports::Vfs;
-use crate::smb::testing;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, open_with, query, set};
 use crate::smb::tests::{open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// How a client ends the use of a file that it has written.
 #[derive(Clone, Copy, Debug)]

@@ -13,8 +13,8 @@ use holdfast_proto::msg::{
 use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{AccessMask, CreateDisposition, CreateOptions, ShareAccess};
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::{node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 /// [MS-SMB2] 3.3.5.7, 2.2.9.
 #[tokio::test]

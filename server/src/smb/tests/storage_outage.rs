@@ -8,6 +8,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use holdfast_cluster::command::{Command, ShareSettings, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::Node;
+use holdfast_node::opens::gate::{Io, Permit};
+use holdfast_node::ports::{Cluster, PeerReply, PeerRequest, Vfs};
+use holdfast_node::tasks::storage_monitor::{self, Comparison};
+use holdfast_node::testing::{self, LocalCluster};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::DurableHandleFlags;
 use holdfast_proto::msg::{CloseRequest, CreateRequest, FileId, Response, WriteRequest};
@@ -18,13 +23,9 @@ use holdfast_vfs::{ProbeDepth, VfsError};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::node::Node;
-use crate::node::opens::gate::{Io, Permit};
-use crate::ports::{Cluster, PeerReply, PeerRequest, Vfs};
-use crate::smb::testing::{self, LocalCluster, WireClient};
 use crate::smb::tests::hung::persistent;
 use crate::smb::tests::stream::write;
-use crate::tasks::storage_monitor::{self, Comparison};
+use crate::smb::wire_client::WireClient;
 
 const VOLUME: VolumeId = VolumeId(1);
 const OTHER: NodeId = NodeId(2);

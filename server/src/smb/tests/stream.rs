@@ -1,6 +1,7 @@
 //! Named streams as clients see them, and server-side copies.
 
 use bytes::Bytes;
+use holdfast_node::ports::Cluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::{
     CtlCode, FsctlPayload, SrvCopychunk, SrvCopychunkCopy, SrvCopychunkResponse,
@@ -20,10 +21,9 @@ use holdfast_proto::msg::{
 use holdfast_proto::types::{CreateDisposition, CreateOptions, Guid};
 use holdfast_proto::wire::Reader;
 
-use crate::ports::Cluster;
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::{encoded, rename, set};
 use crate::smb::tests::{lock, node, open, open_file};
+use crate::smb::wire_client::WireClient;
 
 pub(super) async fn write(
     client: &mut WireClient,

@@ -9,9 +9,9 @@ use holdfast_proto::msg::{FileId, Response, WriteRequest};
 use holdfast_proto::types::FileTime;
 use holdfast_proto::wire::Reader;
 
-use crate::smb::testing::WireClient;
 use crate::smb::tests::info::encoded;
 use crate::smb::tests::{info, node, open_file};
+use crate::smb::wire_client::WireClient;
 
 const FREEZE: FileTime = FileTime(-1i64 as u64);
 const THAW: FileTime = FileTime(-2i64 as u64);

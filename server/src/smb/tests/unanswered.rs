@@ -10,6 +10,11 @@ use futures::future::BoxFuture;
 use holdfast_cluster::command::Command;
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::state::LeaseId;
+use holdfast_node::Node;
+use holdfast_node::ports::{Cluster, Vfs};
+use holdfast_node::tasks::reconciler::Reconciler;
+use holdfast_node::testing;
+use holdfast_node::testing::{LocalCluster, PASSWORD, USER};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateContexts, DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2,
@@ -27,12 +32,8 @@ use holdfast_vfs::VfsError;
 use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Operation, Submitted, World};
 use parking_lot::Mutex;
 
-use crate::node::Node;
-use crate::ports::{Cluster, Vfs};
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, PASSWORD, USER, WireClient};
 use crate::smb::tests::info::rename;
-use crate::tasks::reconciler::Reconciler;
+use crate::smb::wire_client::WireClient;
 
 /// A storage that can run out of file descriptors, and on which operations of opens can fail.
 #[derive(Default)]

@@ -19,20 +19,20 @@ use holdfast_cluster::command::EndHow;
 use holdfast_cluster::gap::{self, Gap};
 use holdfast_cluster::observe::{self, Observed};
 use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::Node;
+use holdfast_node::connection::{Connection, OutboundFrame};
+use holdfast_node::framing::{
+    Frame, Inbound, InboundProtection, Misuse, Outgoing, OutgoingProtection, Violation, open_frame,
+    seal,
+};
+use holdfast_node::limits;
+use holdfast_node::session::end_session;
 use holdfast_proto::frame::direct_tcp::{PREFIX_SIZE, decode_prefix};
 use holdfast_proto::opcode::Opcode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
-use crate::framing::{
-    Frame, Inbound, InboundProtection, Misuse, Outgoing, OutgoingProtection, Violation, open_frame,
-    seal,
-};
-use crate::limits;
-use crate::node::Node;
-use crate::node::connection::{Connection, OutboundFrame};
-use crate::node::session::end_session;
 use crate::smb::dispatch::run_chain;
 use crate::smb::handlers::negotiate;
 
@@ -349,8 +349,9 @@ async fn write_frame<W: AsyncWrite + Unpin>(
 mod tests {
     use std::time::Duration;
 
+    use holdfast_node::connection::ConnectionId;
+
     use super::*;
-    use crate::node::connection::ConnectionId;
 
     #[tokio::test]
     async fn only_connections_without_a_logon_have_an_idle_timeout() {

@@ -9,14 +9,14 @@ use std::time::Duration;
 use holdfast_cluster::command::ClientPath;
 use holdfast_cluster::shared_ticks;
 use holdfast_cluster::signal::Signal;
+use holdfast_node::Node;
+use holdfast_node::connection::Connection;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{info, warn};
 
 use super::serve;
 #[cfg(not(madsim))]
 use super::{client_threads, quick_ack::QuickAckStream};
-use crate::node::Node;
-use crate::node::connection::Connection;
 
 /// How often the node lease is checked.
 const LEASE_POLL: Duration = Duration::from_millis(50);
@@ -262,9 +262,8 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 /// keepalive probes if there is no data.
 #[cfg(not(madsim))]
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+    use holdfast_node::limits;
     use rustix::net::sockopt;
-
-    use crate::limits;
 
     stream.set_nodelay(true)?;
     let millis = limits::TCP_USER_TIMEOUT.as_millis() as u32;

@@ -8,6 +8,10 @@ use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::Member;
 use holdfast_host::certificates::Validity;
 use holdfast_host::fence::FenceLog;
+use holdfast_node::Node;
+use holdfast_node::doctor::network::PathLimits;
+use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
+use holdfast_node::testing::{LocalCluster, node};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};
@@ -18,10 +22,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::admin::monitoring::LogTimes;
 use crate::admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
-use crate::doctor::network::PathLimits;
-use crate::node::Node;
-use crate::node::faults::{FaultPort, FencedNode, NodeFault};
-use crate::smb::testing::{LocalCluster, WireClient, node};
+use crate::smb::wire_client::WireClient;
 
 /// A node that leads and serves.
 struct Leader;

@@ -6,15 +6,15 @@ use std::time::Duration;
 use holdfast_cluster::command::{AppInstance, AppInstanceVersion, Command};
 use holdfast_cluster::outcome::{Outcome, Refusal};
 use holdfast_cluster::state::FileState;
+use holdfast_node::peers::open_owner::BoundOpen;
+use holdfast_node::ports::PeerRequest;
+use holdfast_node::request::submit::{Settled, settle_create};
+use holdfast_node::request::{Failure, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::CreateContexts;
 use holdfast_proto::types::{Dialect, FileKey};
 
 use super::register_open;
-use crate::node::peers::open_owner::BoundOpen;
-use crate::node::request::submit::{Settled, settle_create};
-use crate::node::request::{Failure, RequestContext};
-use crate::ports::PeerRequest;
 
 /// Maximum number of opens of one file that a CREATE closes because its application left them
 /// behind. The client closes more by trying again.

@@ -7,6 +7,14 @@ use holdfast_cluster::outcome::{OpenGrant, Outcome, Refusal};
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::version::UNTOUCHED_CREATES;
+use holdfast_node::access;
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::caching::break_wait;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::peers::open_owner::BoundOpen;
+use holdfast_node::request::submit::{Settled, settle};
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::{duties, places};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{
@@ -22,14 +30,6 @@ use super::open_path::{Attempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay, rights};
-use crate::access;
-use crate::node::active_work::WorkItem;
-use crate::node::caching::break_wait;
-use crate::node::opens::gate::Io;
-use crate::node::peers::open_owner::BoundOpen;
-use crate::node::request::submit::{Settled, settle};
-use crate::node::request::{Failure, RequestContext};
-use crate::node::{duties, places};
 use crate::smb::handlers::extended_attributes;
 
 /// The storage step of a CREATE.

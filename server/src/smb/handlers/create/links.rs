@@ -6,14 +6,13 @@
 //! the path that it stands for. So no path leads out of the share, whatever is moved or replaced
 //! meanwhile. At worst, another place in the share is found than was meant.
 
+use holdfast_node::session::{LocalOpen, Tree};
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::FileAttributes;
 use holdfast_vfs::{
     Entry, FileKind, FileStat, Issuer, LinkTarget, Resolved, VfsError, VfsResult, VolumePath,
     foreign_names,
 };
-
-use crate::node::session::{LocalOpen, Tree};
 
 /// Maximum number of links on one path, including those that other links lead to. Linux has the
 /// same limit.

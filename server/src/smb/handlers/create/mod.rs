@@ -25,11 +25,11 @@ mod stream;
 mod symlink;
 
 use futures::future::BoxFuture;
+use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, Dialect};
 
-use crate::node::request::{HandlerResult, RequestContext};
 use crate::smb::handlers::audit;
 use plan::{Asker, Plan};
 

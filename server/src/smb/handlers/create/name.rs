@@ -1,10 +1,9 @@
 //! The name of a CREATE ([MS-SMB2] 2.2.13, [MS-FSCC] 2.1.5).
 
+use holdfast_node::request::nt_status;
 use holdfast_proto::NtStatus;
 use holdfast_vfs::name_rules::{MAX_NAME_BYTES, MAX_NAME_UNITS, MAX_STREAM_NAME};
 use holdfast_vfs::{MAX_DEPTH, NameRefusal, check_name, check_stream_name};
-
-use crate::node::request::nt_status;
 
 /// The stream type of a file's data ([MS-FSCC] 2.1.5.4).
 pub const DATA_TYPE: &str = "$DATA";

@@ -6,6 +6,10 @@ use holdfast_cluster::command::{Command, OpenTerms, Place};
 use holdfast_cluster::outcome::Outcome;
 use holdfast_cluster::state::{State, TransientOpen};
 use holdfast_cluster::version::DELEGATION;
+use holdfast_node::change_notify::directory_leases;
+use holdfast_node::peers::open_owner::BoundOpen;
+use holdfast_node::request::submit::Settled;
+use holdfast_node::request::{Failure, OpenUse, RequestContext};
 use holdfast_proto::types::LeaseState;
 use holdfast_vfs::{Entry, FileKind, FileStat};
 
@@ -13,10 +17,6 @@ use super::open_path::{Attempt, refuse_unless_stale};
 use super::plan::OpenPlan;
 use super::register_open::KnownFile;
 use super::{app_instance, register_open, replay};
-use crate::node::change_notify::directory_leases;
-use crate::node::peers::open_owner::BoundOpen;
-use crate::node::request::submit::Settled;
-use crate::node::request::{Failure, OpenUse, RequestContext};
 
 /// The file that was found under the name.
 pub(super) struct Found {

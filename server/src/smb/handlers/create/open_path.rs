@@ -7,6 +7,9 @@ use std::sync::Arc;
 use holdfast_cluster::command::{OpenTerms, Place};
 use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::state::{Open, State};
+use holdfast_node::request::{Failure, HandlerResult, OpenUse, RequestContext};
+use holdfast_node::session::Tree;
+use holdfast_node::{duties, places};
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparseTag;
 use holdfast_proto::types::{
@@ -20,9 +23,6 @@ use super::open_existing::{self, Found, ObservedEntry};
 use super::plan::OpenPlan;
 use super::rights::{self, Rights};
 use super::{create_or_overwrite, stream, symlink};
-use crate::node::request::{Failure, HandlerResult, OpenUse, RequestContext};
-use crate::node::session::Tree;
-use crate::node::{duties, places};
 
 /// How often a name that keeps changing is looked up.
 const LOOKS_MAX: usize = 16;

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use holdfast_cluster::command::{Durability, LeaseRequest, OpenTerms};
+use holdfast_node::session::Tree;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::msg::create::{
@@ -20,7 +21,6 @@ use holdfast_vfs::{KEPT_ATTRIBUTES, is_stream};
 use super::name::{NameEnding, ParsedName};
 use super::rights::Granted;
 use super::{app_instance, name, parameters, privileges};
-use crate::node::session::Tree;
 
 /// Timeout of a durable open whose request leaves it to the server, in milliseconds.
 const DURABLE_DEFAULT_MILLIS: u64 = 60_000;

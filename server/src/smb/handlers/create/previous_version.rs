@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::ShareSettings;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::Tree;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::srv_enumerate_snapshots::parse_token;
 use holdfast_proto::msg::CreateRequest;
 use holdfast_proto::types::{AccessMask, FileTime, OplockLevel};
 use holdfast_vfs::{VfsError, VolumePath};
-
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::Tree;
 
 /// Maximum access to a previous version.
 const LOOKING: AccessMask =

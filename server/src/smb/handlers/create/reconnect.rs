@@ -3,6 +3,9 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::peers::open_owner::{BoundOpen, ReleaseAnswer};
+use holdfast_node::request::submit::{Settled, settle};
+use holdfast_node::request::{HandlerResult, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::OpenId;
 use holdfast_vfs::may_mean;
@@ -10,9 +13,6 @@ use holdfast_vfs::may_mean;
 use super::open_path::Attempt;
 use super::plan::ReconnectPlan;
 use super::register_open;
-use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
-use crate::node::request::submit::{Settled, settle};
-use crate::node::request::{HandlerResult, RequestContext};
 
 /// How often an open may change its owner before the client has to try again later.
 const HANDS_MAX: usize = 16;

@@ -8,6 +8,18 @@ use holdfast_cluster::outcome::{LeaseGrant, OpenGrant, Outcome};
 use holdfast_cluster::signal::Signal;
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::{LeaseId, level_of_state};
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::caching::barrier;
+use holdfast_node::change_notify::directory_leases::{self, LeaseAge};
+use holdfast_node::duties;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::descriptors::{Descriptor, Unreached};
+use holdfast_node::opens::gate::{GateError, Io};
+use holdfast_node::peers::open_owner;
+use holdfast_node::peers::open_owner::{BoundOpen, ReleaseAnswer};
+use holdfast_node::ports::PeerRequest;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::{ChannelGauges, LocalOpen, OpenState, SearchState, SessionOpen};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateAction, CreateOptions, LeaseState};
 use holdfast_vfs::{Entry, VfsError, VfsFile};
@@ -18,18 +30,6 @@ use tracing::{debug, warn};
 use super::open_path::Attempt;
 use super::plan::Answers;
 use super::respond::{self, Told};
-use crate::node::active_work::WorkItem;
-use crate::node::caching::barrier;
-use crate::node::change_notify::directory_leases::{self, LeaseAge};
-use crate::node::duties;
-use crate::node::opens::descriptors;
-use crate::node::opens::descriptors::{Descriptor, Unreached};
-use crate::node::opens::gate::{GateError, Io};
-use crate::node::peers::open_owner;
-use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::{ChannelGauges, LocalOpen, OpenState, SearchState, SessionOpen};
-use crate::ports::PeerRequest;
 
 /// Opens the file of a grant for this session, passes the grant's barrier, and responds. If that
 /// fails, the open is closed, unless its client may ask for it again.

@@ -1,19 +1,19 @@
 //! A CREATE whose CreateGuid has made an open before ([MS-SMB2] 3.3.5.9, 3.3.5.9.10): adds what
 //! only the node knows that serves the open.
 
-use crate::node::request::submit::tell_if_used;
 use holdfast_cluster::command::OpenRef;
 use holdfast_cluster::outcome::OpenGrant;
 use holdfast_cluster::state::GuidUse;
+use holdfast_node::caching::break_wait;
+use holdfast_node::peers::open_owner::{BoundOpen, ReleaseAnswer};
+use holdfast_node::request::submit::tell_if_used;
+use holdfast_node::request::{Failure, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::CreateAction;
 
 use super::open_path::Attempt;
 use super::plan::{Answers, OpenPlan};
 use super::register_open;
-use crate::node::caching::break_wait;
-use crate::node::peers::open_owner::{BoundOpen, ReleaseAnswer};
-use crate::node::request::{Failure, RequestContext};
 
 /// Records in the log which opens of this CreateGuid their client has used. The log decides by that
 /// whether the CREATE is a new one.

@@ -2,6 +2,11 @@
 
 use holdfast_cluster::command::Durability;
 use holdfast_cluster::outcome::{LeaseGrant, OpenGrant};
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::descriptors::Unreached;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Given, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{
     CreateResponse, CreateResponseContexts, DurableHandleFlags, DurableHandleResponse,
@@ -14,11 +19,6 @@ use holdfast_vfs::{FileKind, FileStat, VfsError};
 use super::plan::{Answers, DurableAnswer};
 use super::rights::{self, Rights};
 use super::{apple, links};
-use crate::node::opens::descriptors;
-use crate::node::opens::descriptors::Unreached;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Given, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::query_info::serial_number;
 
 /// Data about the file for the response.

@@ -2,13 +2,13 @@
 //! may be created beside them (2.1.5.1.1). Pure.
 
 use bytes::Bytes;
+use holdfast_node::access::{self, Token};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::security_descriptor::SecurityDescriptor;
 use holdfast_proto::types::{AccessMask, CreateDisposition};
 use holdfast_vfs::{FileKind, FileStat, KeptSecurity};
 
 use super::plan::OpenPlan;
-use crate::access::{self, Token};
 
 /// Access that is never granted to a READONLY file ([MS-FSA] 2.1.5.1.2.1): WRITE_DATA, APPEND_DATA
 /// (on directories: ADD_SUBDIRECTORY) and DELETE_CHILD.

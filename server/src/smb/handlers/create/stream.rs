@@ -2,6 +2,7 @@
 //! created if it does not exist.
 
 use holdfast_cluster::command::{Durability, OpenTerms};
+use holdfast_node::request::{Failure, RequestContext};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::{CreateDisposition, CreateOptions, ShareAccess};
 use holdfast_vfs::unix_rights::security_of_share;
@@ -13,7 +14,6 @@ use super::open_path::{
 };
 use super::plan::OpenPlan;
 use super::rights::{self, Rights};
-use crate::node::request::{Failure, RequestContext};
 
 /// The file that has the stream, or is to have it.
 struct Owner {

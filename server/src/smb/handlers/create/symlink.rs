@@ -1,11 +1,10 @@
 //! Answers a path that leads through a symbolic link, or another reparse point. The client gets the
 //! link's target, and follows it itself ([MS-SMB2] 2.2.2.2.1). Pure.
 
+use holdfast_node::request::Failure;
 use holdfast_proto::NtStatus;
 use holdfast_proto::fsctl::ReparsePoint;
 use holdfast_proto::msg::error::SymlinkError;
-
-use crate::node::request::Failure;
 
 /// The failure for a reparse point that is component `at` of `path`. Clients only understand
 /// symbolic links.

@@ -6,6 +6,12 @@ mod algorithms;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node::Node;
+use holdfast_node::connection::Connection;
+use holdfast_node::framing::{Negotiated, Negotiation};
+use holdfast_node::limits;
+use holdfast_node::request::{ConnectionContext, Failure, HandlerResult, Reply};
+use holdfast_node::server_identity::{self, ServerIdentity};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
 use holdfast_proto::frame::Smb1Negotiate;
@@ -20,12 +26,6 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::{ClientGuid, Dialect, FileTime, Guid};
 
 use self::algorithms::Algorithms;
-use crate::framing::{Negotiated, Negotiation};
-use crate::limits;
-use crate::node::Node;
-use crate::node::connection::Connection;
-use crate::node::request::{ConnectionContext, Failure, HandlerResult, Reply};
-use crate::server_identity::{self, ServerIdentity};
 
 /// Length in bytes of the salt that makes this negotiation's hash chain unique.
 const SALT: usize = 32;

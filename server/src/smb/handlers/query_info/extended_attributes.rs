@@ -1,6 +1,7 @@
 //! FileFullEaInformation ([MS-SMB2] 3.3.5.20.1, [MS-FSA] 2.1.5.12.12): returns all attributes of a
 //! file over several requests, those from an index on, or those with given names.
 
+use holdfast_node::request::Failure;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::Information;
 use holdfast_proto::info::file::{EaEntry, FileFullEaInformation, FileGetEaInformation};
@@ -9,7 +10,6 @@ use holdfast_proto::wire::{Reader, Writer};
 use holdfast_vfs::VfsFile;
 
 use super::Answer;
-use crate::node::request::Failure;
 use crate::smb::handlers::query_info::LocalOpen;
 
 pub(super) async fn answer(

@@ -1,5 +1,7 @@
 //! Information about a file, by information class.
 
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileInformationClass as Class;
 use holdfast_proto::info::file::*;
@@ -10,8 +12,6 @@ use holdfast_vfs::short_names::short_name;
 use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
 
 use super::{Answer, extended_attributes, fit, serial_number};
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::create::links;
 use crate::smb::handlers::set_info::open_mode;
 

@@ -1,5 +1,8 @@
 //! Information about the volume under a share ([MS-FSCC] 2.5): equal on every node.
 
+use holdfast_node::places;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::FileSystemInformationClass as Class;
 use holdfast_proto::info::filesystem::*;
@@ -8,9 +11,6 @@ use holdfast_proto::types::{FileTime, Guid, VolumeId};
 use holdfast_vfs::{VfsError, VolumePath, VolumeStatistics, name_rules};
 
 use super::{Answer, fit};
-use crate::node::places;
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::object_id;
 
 const LOGICAL_SECTOR: u32 = 512;

@@ -8,17 +8,16 @@ mod security;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use file::is_answered_by_entry;
+pub(super) use filesystem::serial_number;
+use holdfast_node::limits;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::{Fit, Information};
 use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest, QueryInfoResponse};
-
-use crate::limits;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
-pub use file::is_answered_by_entry;
-pub(super) use filesystem::serial_number;
 
 /// The status, and the information as far as it fits into the client's buffer.
 pub(super) struct Answer {

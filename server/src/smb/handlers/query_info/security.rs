@@ -1,13 +1,13 @@
 //! The security descriptor of a file ([MS-SMB2] 3.3.5.20.3, [MS-FSA] 2.1.5.14).
 
+use holdfast_node::access;
+use holdfast_node::request::Failure;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::{QueryInfoRequest, SecurityInformation};
 use holdfast_proto::types::AccessMask;
 use holdfast_vfs::VfsFile;
 
 use super::Answer;
-use crate::access;
-use crate::node::request::Failure;
 use crate::smb::handlers::create::rights;
 use crate::smb::handlers::query_info::LocalOpen;
 

@@ -4,6 +4,10 @@
 use std::sync::Arc;
 
 use holdfast_cluster::command::EndHow;
+use holdfast_node::connection::Channel;
+use holdfast_node::framing::{Negotiated, SecurityTerms};
+use holdfast_node::request::{ConnectionContext, Failure, HandlerResult};
+use holdfast_node::session::{Session, end_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::PreauthHash;
 use holdfast_proto::msg::session_setup::SessionFlags;
@@ -11,10 +15,6 @@ use holdfast_proto::types::{Dialect, SessionId};
 use tracing::info;
 
 use super::{LoggedOn, success};
-use crate::framing::{Negotiated, SecurityTerms};
-use crate::node::connection::Channel;
-use crate::node::request::{ConnectionContext, Failure, HandlerResult};
-use crate::node::session::{Session, end_session};
 
 /// The session that the request names, if this connection may join it.
 pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, Failure> {

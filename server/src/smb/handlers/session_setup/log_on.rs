@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use holdfast_cluster::command::{Command, EndHow};
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::Node;
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::auth::UnixIds;
+use holdfast_node::connection::Channel;
+use holdfast_node::framing::{SecurityTerms, SessionSecurity};
+use holdfast_node::request::{ConnectionContext, Failure};
+use holdfast_node::session::{Session, end_session, end_unserved_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::crypto::{PreauthHash, SessionKeys};
 use holdfast_proto::types::{SessionId, Sid};
 use tracing::{info, warn};
 
 use super::LoggedOn;
-use crate::auth::UnixIds;
-use crate::framing::{SecurityTerms, SessionSecurity};
-use crate::node::Node;
-use crate::node::active_work::WorkItem;
-use crate::node::connection::Channel;
-use crate::node::request::{ConnectionContext, Failure};
-use crate::node::session::{Session, end_session, end_unserved_session};
 use crate::smb::handlers::audit;
 
 /// Records the session in the log, and then adds it to this node's tables.

@@ -12,6 +12,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_cluster::command::EndHow;
+use holdfast_node::auth::{Acceptor, AuthError, Step};
+use holdfast_node::connection::Parked;
+use holdfast_node::framing::{Misuse, SecurityTerms};
+use holdfast_node::limits;
+use holdfast_node::logon::{self, LoggedOn};
+use holdfast_node::request::{ConnectionContext, Failure, Given, HandlerResult, Reply};
+use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::session::{Session, end_session};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::negotiate::SecurityMode;
 use holdfast_proto::msg::session_setup::{SessionFlags, SessionSetupFlags};
@@ -20,14 +28,6 @@ use holdfast_proto::opcode::Opcode;
 use holdfast_proto::types::SessionId;
 use tracing::{info, warn};
 
-use crate::auth::{Acceptor, AuthError, Step};
-use crate::framing::{Misuse, SecurityTerms};
-use crate::limits;
-use crate::node::connection::Parked;
-use crate::node::logon::{self, LoggedOn};
-use crate::node::request::{ConnectionContext, Failure, Given, HandlerResult, Reply};
-use crate::node::session::{Session, end_session};
-use crate::server_identity::ServerIdentity;
 use crate::smb::handlers::audit;
 
 /// Maximum length of a user name in the log, if its logon has failed.

@@ -7,14 +7,13 @@ use holdfast_cluster::outcome::Refusal;
 use holdfast_cluster::planted::{self, PlantedBug};
 use holdfast_cluster::sometimes;
 use holdfast_cluster::state::SessionRecord;
+use holdfast_node::limits;
+use holdfast_node::peers::peer_silence::PeerSilence;
+use holdfast_node::ports::{PeerReply, PeerRequest};
+use holdfast_node::request::{ConnectionContext, Failure};
+use holdfast_node::session::LoggedOnUser;
 use holdfast_proto::types::{FoldedName, SessionId};
 use tracing::info;
-
-use crate::limits;
-use crate::node::peers::peer_silence::PeerSilence;
-use crate::node::request::{ConnectionContext, Failure};
-use crate::node::session::LoggedOnUser;
-use crate::ports::{PeerReply, PeerRequest};
 
 /// Timeout of one request to the session's node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

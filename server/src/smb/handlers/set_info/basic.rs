@@ -1,15 +1,15 @@
 //! FileBasicInformation ([MS-FSCC] 2.4.7): times and attributes.
 
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileBasicInformation;
 use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes, FileTime};
 use holdfast_vfs::{SetTimes, VfsFile, VfsResult};
 
 use super::need;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 
 pub(super) async fn set(
     ctx: &RequestContext,

@@ -2,6 +2,13 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::caching::barrier;
+use holdfast_node::duties;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::submit::{Settled, settle};
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     DispositionFlags, FileDispositionInformation, FileDispositionInformationEx,
@@ -9,13 +16,6 @@ use holdfast_proto::info::file::{
 use holdfast_proto::types::{AccessMask, FileAttributes};
 
 use super::need;
-use crate::node::caching::barrier;
-use crate::node::duties;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::submit::{Settled, settle};
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 
 pub(super) async fn set(
     ctx: &RequestContext,

@@ -1,14 +1,14 @@
 //! FileFullEaInformation ([MS-FSCC] 2.4.16).
 
 use bytes::Bytes;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::types::{AccessMask, CompletionFilter};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::extended_attributes::Attributes;
 use crate::smb::handlers::{extended_attributes, held_times};
 

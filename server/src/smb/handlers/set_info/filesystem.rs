@@ -1,13 +1,12 @@
 //! Setting information about the file system ([MS-SMB2] 3.3.5.21.2, [MS-FSA] 2.1.5.16). No class can
 //! be set; the status depends on the class.
 
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::filesystem::FileFsObjectIdInformation;
 use holdfast_proto::info::{FileSystemInformationClass as Class, Information};
 use holdfast_proto::msg::set_info::SetInfoRequest;
 use holdfast_proto::types::AccessMask;
-
-use crate::node::session::LocalOpen;
 
 /// Size of FILE_FS_CONTROL_INFORMATION ([MS-FSCC] 2.5.2).
 const CONTROL_SIZE: usize = 48;

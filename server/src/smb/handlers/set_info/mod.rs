@@ -14,6 +14,10 @@ mod stream_name;
 
 use std::sync::Arc;
 
+use holdfast_node::caching::break_wait;
+use holdfast_node::change_notify;
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileRenameInformation;
 use holdfast_proto::info::{FileInformationClass as Class, Information};
@@ -21,10 +25,6 @@ use holdfast_proto::msg::set_info::{InfoType, SetInfoRequest, SetInfoResponse};
 use holdfast_proto::types::AccessMask;
 use holdfast_proto::wire::Reader;
 
-use crate::node::caching::break_wait;
-use crate::node::change_notify;
-use crate::node::request::{Failure, HandlerResult, Reply, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::audit;
 
 /// Serves a SET_INFO of a file or directory.

@@ -1,9 +1,8 @@
 //! Open.Mode ([MS-FSA] 2.1.1.6): the options of a CREATE that FileModeInformation reports, two of
 //! which a client can change later.
 
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::types::CreateOptions;
-
-use crate::node::session::LocalOpen;
 
 /// The options that make up the mode. [MS-SMB2] 2.2.13 has the server ignore the SYNCHRONOUS_IO
 /// options, so no open has them, and none can get them.

@@ -3,13 +3,13 @@
 
 use holdfast_cluster::command::Command;
 use holdfast_cluster::outcome::Outcome;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
 use holdfast_proto::types::CreateOptions;
 
 use super::open_mode;
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 
 pub(super) async fn set_position(
     ctx: &RequestContext,

@@ -1,5 +1,10 @@
 //! Setting parts of a file's security descriptor ([MS-SMB2] 3.3.5.21.3, [MS-FSA] 2.1.5.17).
 
+use holdfast_node::access::{self, ForeignOwner};
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::query_info::SecurityInformation;
 use holdfast_proto::msg::set_info::SetInfoRequest;
@@ -8,11 +13,6 @@ use holdfast_proto::types::{AccessMask, CompletionFilter, FileAttributes};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
-use crate::access::{self, ForeignOwner};
-use crate::node::opens::descriptors;
-use crate::node::opens::gate::Io;
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::create::rights;
 use crate::smb::handlers::held_times;
 

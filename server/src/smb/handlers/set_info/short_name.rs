@@ -1,13 +1,12 @@
 //! FileShortNameInformation ([MS-FSA] 2.1.5.15.14). Short names are computed from the long ones, so
 //! none can be set.
 
+use holdfast_node::request::RequestContext;
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::FileNameInformation;
 use holdfast_proto::types::{AccessMask, CreateOptions};
 use holdfast_vfs::short_names::is_short;
-
-use crate::node::request::RequestContext;
-use crate::node::session::LocalOpen;
 
 /// The status with which the request is refused. The checks are in the order of the specification.
 pub(super) fn refusal(

@@ -1,6 +1,10 @@
 //! FileEndOfFileInformation, FileAllocationInformation and FileValidDataLengthInformation
 //! ([MS-FSCC] 2.4.14, 2.4.4, 2.4.50).
 
+use holdfast_node::opens::gate::Io;
+use holdfast_node::opens::{descriptors, gated_io};
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
 use holdfast_proto::NtStatus;
 use holdfast_proto::info::file::{
     FileAllocationInformation, FileEndOfFileInformation, FileValidDataLengthInformation,
@@ -9,10 +13,6 @@ use holdfast_proto::types::{AccessMask, FileAttributes};
 use holdfast_vfs::{VfsFile, VfsResult};
 
 use super::need;
-use crate::node::opens::gate::Io;
-use crate::node::opens::{descriptors, gated_io};
-use crate::node::request::{Failure, RequestContext};
-use crate::node::session::LocalOpen;
 use crate::smb::handlers::held_times;
 
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use holdfast_cluster::command::{Command, DirectoryLeases, ShareSettings};
+use holdfast_node::testing;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
 use holdfast_proto::msg::oplock_break::OplockBreakResponse;
@@ -22,9 +23,9 @@ use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::smb::testing::{self, WireClient};
 use crate::smb::tests::info::rename;
 use crate::smb::tests::open;
+use crate::smb::wire_client::WireClient;
 
 const DIRECTORY_LEASE: Guid = Guid([1; 16]);
 /// Ends a test whose break never comes.

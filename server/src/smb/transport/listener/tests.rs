@@ -3,6 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
+use holdfast_node::limits;
+use holdfast_node::ports::Cluster;
+use holdfast_node::service;
+use holdfast_node::testing;
+use holdfast_node::testing::LocalCluster;
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::create::{DurableHandleFlags, DurableHandleRequestV2, ImpersonationLevel};
 use holdfast_proto::msg::{CreateContexts, CreateRequest};
@@ -17,11 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
-use crate::limits;
-use crate::node::service;
-use crate::ports::Cluster;
-use crate::smb::testing;
-use crate::smb::testing::{LocalCluster, WireClient};
+use crate::smb::wire_client::WireClient;
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -43,7 +44,7 @@ impl Served {
     fn at(address: SocketAddr) -> Served {
         let (node, cluster) = testing::node(BTreeMap::from([(
             VolumeId(1),
-            Arc::new(MemoryVolume::new(VolumeId(1))) as Arc<dyn crate::ports::Vfs>,
+            Arc::new(MemoryVolume::new(VolumeId(1))) as Arc<dyn holdfast_node::ports::Vfs>,
         )]));
         let stop = Arc::<Signal>::default();
         let listener = tokio::spawn(Listener::new(node.clone(), address, stop.clone()).run());
@@ -69,7 +70,7 @@ impl Served {
         )
     }
 
-    fn lease(&self) -> &crate::ports::NodeLease {
+    fn lease(&self) -> &holdfast_node::ports::NodeLease {
         self.node.cluster.node_lease()
     }
 }

@@ -1,0 +1,122 @@
+//! The grant barrier. It is for grants that limit plain I/O of other opens. Such a grant is
+//! answered only after every node with an open on the file has applied it, and has drained the I/O
+//! that began before. A fenced node is not waited for.
+//!
+//! Each node decides about reads and writes by its own replica, and a replica lags. Without the
+//! barrier two healthy nodes would corrupt a client's cache, although nothing has failed.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use futures::stream::FuturesUnordered;
+use holdfast_cluster::command::NodeLife;
+use holdfast_cluster::gap::{self, Gap};
+use holdfast_cluster::outcome::Barrier;
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
+use holdfast_cluster::state::NodeStatus;
+use tokio::time::{Instant, timeout};
+
+use crate::peers::peer_silence::PeerSilence;
+use crate::ports::{PeerReply, PeerRequest};
+use crate::request::RequestContext;
+use crate::{Node, storage_health};
+
+/// A grant is withdrawn if a node has neither answered nor been fenced for this long. A node that waits for its
+/// storage answers "not now", and is waited for without a limit.
+pub const WITHDRAW_AFTER: Duration = Duration::from_secs(15);
+/// Timeout of one request to a node.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause before a node is asked again that answered "not now", or not at all.
+const ASK_AGAIN: Duration = Duration::from_millis(20);
+
+/// What a node did not answer, for the log.
+const WHAT: &str = "the confirmation of a grant";
+
+/// Why the barrier was not passed: the grant has to be withdrawn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Unpassed {
+    #[error("another node did not confirm the grant in time")]
+    HeldUp,
+    #[error("the client cancelled the request before every node had confirmed the grant")]
+    Cancelled,
+}
+
+/// Waits until every node of a grant's barrier has passed it. Fails if one is silent for
+/// [`WITHDRAW_AFTER`], or if the client cancels the request.
+pub async fn pass(ctx: &RequestContext, barrier: &Barrier) -> Result<(), Unpassed> {
+    gap::pass(Gap::GrantToBarrier).await;
+    tokio::select! {
+        biased;
+        passed = pass_all_nodes(&ctx.node, barrier) => passed,
+        () = cancelled(ctx) => {
+            sometimes!("barrier_ends_with_a_cancel");
+            Err(Unpassed::Cancelled)
+        }
+    }
+}
+
+/// Like [`pass`], for a change that a CANCEL must not undo.
+pub async fn pass_despite_cancel(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    gap::pass(Gap::GrantToBarrier).await;
+    pass_all_nodes(node, barrier).await
+}
+
+async fn pass_all_nodes(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    if planted::is(PlantedBug::NoGrantBarrier) {
+        return Ok(());
+    }
+    let asked: FuturesUnordered<_> =
+        barrier.nodes.iter().map(|life| pass_node(node, *life, barrier)).collect();
+    asked.try_collect::<Vec<()>>().await.map(drop)
+}
+
+/// Waits for a CANCEL. A lost connection does not count: the client may reconnect to the open that
+/// is being granted.
+async fn cancelled(ctx: &RequestContext) {
+    ctx.pending.cancelled().await;
+    if ctx.connection.is_closed() {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Waits for this node's own operations. The grant comes from its own replica, which has therefore applied it.
+async fn pass_own_node(node: &Node, barrier: &Barrier) -> Result<(), Unpassed> {
+    let mut drained = pin!(node.gate.drain_file(barrier.file, barrier.index));
+    while timeout(ASK_TIMEOUT, &mut drained).await.is_err() {
+        // A stall ends by itself, or with the client's connection. Only a hung call is a reason to refuse.
+        if !storage_health::is_worth_waiting_for(node) && !node.storage.is_slow(node.clock.boot()) {
+            return Err(Unpassed::HeldUp);
+        }
+    }
+    Ok(())
+}
+
+async fn pass_node(node: &Node, life: NodeLife, barrier: &Barrier) -> Result<(), Unpassed> {
+    if life == node.cluster.life() {
+        return pass_own_node(node, barrier).await;
+    }
+    let request = PeerRequest::Barrier { file: barrier.file, index: barrier.index };
+    let is_gone = || {
+        let state = node.cluster.state();
+        state.is_cut_off(life, barrier.file.volume)
+            || planted::is(PlantedBug::GrantSkipsSuspected)
+                && state
+                    .node(life.node)
+                    .is_some_and(|record| matches!(record.status, NodeStatus::Suspected { .. }))
+    };
+    let mut silence = PeerSilence::new(node, life);
+    let mut last_answer = Instant::now();
+    while !is_gone() {
+        match silence.ask(node, request.clone(), ASK_TIMEOUT, WHAT).await {
+            Some(PeerReply::Done) => return Ok(()),
+            Some(_) => last_answer = Instant::now(),
+            None if last_answer.elapsed() >= WITHDRAW_AFTER => return Err(Unpassed::HeldUp),
+            None => {}
+        }
+        tokio::time::sleep(ASK_AGAIN).await;
+    }
+    sometimes!("barrier_ends_with_a_fence");
+    Ok(())
+}

@@ -1,0 +1,311 @@
+//! Break notifications of leases and oplocks on their way to clients ([MS-SMB2] 3.3.4.6, 3.3.4.7).
+//!
+//! The replicated state keeps each notification until it is acknowledged; this module only sends
+//! it. A notification waits for the response that granted its lease. An operation that needs the
+//! break can wait until the notification was sent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_cluster::command::{Command, LeaseName, NodeLife, OpenRef};
+use holdfast_cluster::effect::BreakNotification;
+use holdfast_cluster::gap::{self, Gap};
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
+use holdfast_cluster::state::{LeaseId, State, level_of_state};
+use holdfast_proto::Opcode;
+use holdfast_proto::frame::direct_tcp::PREFIX_SIZE;
+use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
+use holdfast_proto::msg::Response;
+use holdfast_proto::msg::oplock_break::{
+    LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakResponse,
+};
+use holdfast_proto::types::{ClientGuid, FileId, LeaseKey, SessionId};
+use tokio::sync::{Notify, Semaphore};
+use tracing::{debug, warn};
+
+use crate::Node;
+use crate::connection::Connection;
+use crate::framing::{Outgoing, OutgoingProtection, seal};
+use crate::limits;
+use crate::request::submit::submit_until_decided;
+use crate::session::{LocalOpen, Session};
+
+/// How long a notification waits for the response that grants its lease.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// How often a waiting task checks the client's connections.
+const RECHECK: Duration = Duration::from_millis(50);
+/// If a connection is still open this long after a write, the data has arrived: TCP would have
+/// closed the connection otherwise.
+const ARRIVES_WITHIN: Duration = limits::TCP_USER_TIMEOUT.saturating_add(Duration::from_secs(10));
+/// Maximum number of notifications whose arrival is watched at the same time.
+const WATCHED_MAX: usize = 16_384;
+
+/// Sends the break notifications of one node. Which client was notified is recorded in the replicated
+/// state alone. A record here could belong to an earlier lease of that name, or to a closed connection.
+pub struct Breaks {
+    delivered: Notify,
+    watched: Semaphore,
+}
+
+impl Default for Breaks {
+    fn default() -> Breaks {
+        Breaks { delivered: Notify::new(), watched: Semaphore::new(WATCHED_MAX) }
+    }
+}
+
+impl Breaks {
+    /// Sends one notification and records that in the log, which starts the timer of its
+    /// acknowledgement.
+    pub async fn deliver(&self, node: &Arc<Node>, notification: BreakNotification) {
+        wait_answered(node, &notification).await;
+        gap::pass(Gap::BreakToSocket).await;
+        // The state decides what is due: meanwhile the lease may have changed, or another node may
+        // have sent the notification.
+        if planted::is(PlantedBug::BreakRecordedBeforeSent) && still_due(node, &notification) {
+            tell_sent(node, &notification).await;
+            self.delivered.notify_waiters();
+            send(node, &notification).await;
+            return;
+        }
+        while still_due(node, &notification) {
+            if let Some(connection) = send(node, &notification).await {
+                if notification.ack_required {
+                    node.metrics.break_sent(notification.client_guid, notification.key);
+                }
+                tell_sent(node, &notification).await;
+                self.delivered.notify_waiters();
+                return self.see_arrive(node, connection, &notification).await;
+            }
+            // The log has a session of the client that is not, or no longer, served on a connection
+            // here.
+            tokio::time::sleep(RECHECK).await;
+        }
+    }
+
+    /// Sends the notification again over another connection if its connection closes before TCP's
+    /// timeout. It may not have arrived then. A client ignores a second copy.
+    async fn see_arrive(
+        &self,
+        node: &Node,
+        mut connection: Arc<Connection>,
+        notification: &BreakNotification,
+    ) {
+        let Ok(_watched) = self.watched.try_acquire() else { return };
+        while closes_early(&connection, || is_unanswered(node, notification)).await {
+            sometimes!("break_lost_with_its_connection");
+            let Some(other) = send(node, notification).await else { return };
+            connection = other;
+        }
+    }
+
+    /// Waits until the log records that the notification of `epoch` was sent. Also returns when there is
+    /// nothing left to send, or when the client has no connection to this node.
+    pub async fn wait_told(
+        &self,
+        node: &Arc<Node>,
+        client_guid: ClientGuid,
+        key: LeaseName,
+        epoch: u16,
+    ) {
+        loop {
+            let delivered = self.delivered.notified();
+            if was_told(node, client_guid, key, epoch)
+                || node.connections_of(client_guid).is_empty()
+            {
+                return;
+            }
+            let _ = tokio::time::timeout(RECHECK, delivered).await;
+        }
+    }
+}
+
+/// Writes the notification to the first connection that takes it.
+async fn send(node: &Node, notification: &BreakNotification) -> Option<Arc<Connection>> {
+    for (connection, message) in ways(node, notification) {
+        if connection.notify(message).await.is_ok() {
+            debug!(client = %notification.client_guid, key = ?notification.key,
+                new = ?notification.new, epoch = notification.epoch, "sent a lease break");
+            return Some(connection);
+        }
+    }
+    None
+}
+
+/// Waits until the connection closes or [`ARRIVES_WITHIN`] has passed. True if it closed early, so
+/// that data may be lost, and `matters` still holds.
+async fn closes_early(connection: &Connection, matters: impl Fn() -> bool) -> bool {
+    for _ in 0..ARRIVES_WITHIN.as_secs() {
+        if !matters() {
+            return false;
+        }
+        if tokio::time::timeout(Duration::from_secs(1), connection.wait_closed()).await.is_ok() {
+            return matters();
+        }
+    }
+    false
+}
+
+/// True while the lease is as the notification left it: the client has not acknowledged it, and no
+/// later notification has followed.
+fn is_unanswered(node: &Node, notification: &BreakNotification) -> bool {
+    let state = node.cluster.state();
+    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    state.lease(id).is_some_and(|(_, lease)| {
+        lease.epoch == notification.epoch && lease.breaking.is_some() == notification.ack_required
+    })
+}
+
+/// True if the log records the notification of `epoch` as sent, or if it need not be sent any more.
+fn was_told(node: &Node, client_guid: ClientGuid, key: LeaseName, epoch: u16) -> bool {
+    let state = node.cluster.state();
+    let id = LeaseId { client_guid, key };
+    let reachable = state.lease(id).filter(|_| state.is_reachable(id));
+    reachable.is_none_or(|(_, lease)| lease.was_told(epoch))
+}
+
+/// True if this node still has to send the notification. False if its lease was acknowledged or
+/// changed, if it was sent since the client last connected, or if the client has left this node.
+///
+/// The log cannot tell whether a copy was sent before or after an open was reclaimed, because its record may be late. A
+/// client may ignore a copy from before, so it gets another one.
+fn still_due(node: &Node, notification: &BreakNotification) -> bool {
+    let state = node.cluster.state();
+    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let is_reclaimed = || {
+        let opens = opens_of(&state, notification, node.cluster.life());
+        opens.iter().any(|(open, _)| open.generation > 1)
+    };
+    let due = state.lease(id).is_some_and(|(_, lease)| {
+        let told = lease.breaking.is_some_and(|breaking| breaking.timer.is_some());
+        lease.notification() == Some(notification) && (!told || is_reclaimed())
+    });
+    due && state.can_tell(id, node.cluster.life())
+}
+
+/// The connections over which the notification can be sent, each with its message. A lease break
+/// uses any connection of the client, the oldest first. An oplock break uses that of its open's
+/// session.
+pub fn ways(node: &Node, notification: &BreakNotification) -> Vec<(Arc<Connection>, Bytes)> {
+    match notification.key {
+        LeaseName::Key(key) => {
+            let message = lease_message(node, notification, key);
+            let mut all = node.connections_of(notification.client_guid);
+            all.retain(|connection| !connection.sessions().is_empty());
+            all.into_iter().map(|connection| (connection, message.clone())).collect()
+        }
+        LeaseName::Oplock(_) => {
+            let opens = opens_of(&node.cluster.state(), notification, node.cluster.life());
+            let way = |(open, session)| {
+                let session = node.sessions.get(session)?;
+                let local = session.file_open(open)?;
+                Some((session.connection()?, oplock_message(notification, &session, &local)))
+            };
+            opens.into_iter().filter_map(way).collect()
+        }
+    }
+}
+
+/// Waits until the responses that granted the lease were queued, for all of its opens on this node.
+/// An open that is being closed no longer counts as answered: for such an open this waits until the
+/// log has removed it.
+pub async fn wait_answered(node: &Arc<Node>, notification: &BreakNotification) {
+    let life = node.cluster.life();
+    let is_open = |open| {
+        let state = node.cluster.state();
+        opens_of(&state, notification, life).iter().any(|(held, _)| *held == open)
+    };
+    let answered = async {
+        for (open, session) in opens_of(&node.cluster.state(), notification, life) {
+            let Some(session) = node.sessions.get(session) else { continue };
+            while !session.has_answered(open) && session.connection().is_some() && is_open(open) {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        }
+    };
+    if tokio::time::timeout(ANSWER_WAIT, answered).await.is_err() {
+        warn!(
+            key = ?notification.key,
+            "sending a lease break before the response that grants the lease"
+        );
+    }
+}
+
+/// The opens of the lease that this node serves, with their sessions.
+fn opens_of(
+    state: &State,
+    notification: &BreakNotification,
+    life: NodeLife,
+) -> Vec<(OpenRef, SessionId)> {
+    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let Some((file, _)) = state.lease(id) else { return Vec::new() };
+    let Some(file) = state.file(file) else { return Vec::new() };
+    let bound = file.lease_opens(id).filter_map(|open| Some((open.open_ref(), open.bound_to()?)));
+    bound.filter(|(_, (owner, _))| *owner == life).map(|(open, (_, s))| (open, s)).collect()
+}
+
+/// Records in the log that the notification was sent. That starts the timer of its acknowledgement,
+/// or removes a notification that needs none.
+async fn tell_sent(node: &Arc<Node>, notification: &BreakNotification) {
+    let command = Command::BreakSent {
+        life: node.cluster.life(),
+        client_guid: notification.client_guid,
+        key: notification.key,
+        epoch: notification.epoch,
+    };
+    // Without a leader the timer starts late: the client then has more time than promised.
+    submit_until_decided(node, command, "the record of a break that was sent").await;
+}
+
+/// Builds a Lease Break Notification ([MS-SMB2] 3.3.4.7). Only leases of version 2 have an epoch.
+fn lease_message(node: &Node, notification: &BreakNotification, key: LeaseKey) -> Bytes {
+    let id = LeaseId { client_guid: notification.client_guid, key: notification.key };
+    let version = node.cluster.state().lease(id).map(|(_, lease)| lease.version);
+    let mut flags = LeaseBreakFlags::NONE;
+    if notification.ack_required {
+        flags |= LeaseBreakFlags::ACK_REQUIRED;
+    }
+    let body = OplockBreakResponse::LeaseNotification(LeaseBreakNotification {
+        new_epoch: if version == Some(1) { 0 } else { notification.epoch },
+        flags,
+        lease_key: key,
+        current_lease_state: notification.current,
+        new_lease_state: notification.new,
+        ..LeaseBreakNotification::default()
+    });
+    // The message names no session whose keys could encrypt it.
+    unsolicited(SessionId(0), body, OutgoingProtection::Clear)
+}
+
+/// Builds an Oplock Break Notification ([MS-SMB2] 3.3.4.6), encrypted if the session or the share
+/// demands it (3.3.4.1.4).
+fn oplock_message(notification: &BreakNotification, session: &Session, open: &LocalOpen) -> Bytes {
+    let security = &session.security;
+    let secret =
+        security.terms().encrypt_data || session.tree(open.tree).is_some_and(|tree| tree.encrypt());
+    let sealing = match secret && security.can_encrypt() {
+        true => OutgoingProtection::Encrypted(security),
+        false => OutgoingProtection::Clear,
+    };
+    let oplock_level = level_of_state(notification.new);
+    let file_id = FileId { persistent: open.open.open.0, volatile: open.volatile };
+    let body = OplockBreakResponse::Oplock(OplockBreak { oplock_level, file_id });
+    unsolicited(session.id, body, sealing)
+}
+
+/// Encodes a message that answers no request, without the transport prefix, which the connection
+/// adds.
+fn unsolicited(
+    session: SessionId,
+    body: OplockBreakResponse,
+    sealing: OutgoingProtection<'_>,
+) -> Bytes {
+    let mut header = Header::request(Opcode::OPLOCK_BREAK, UNSOLICITED);
+    header.flags = HeaderFlags::SERVER_TO_REDIR;
+    header.session_id = session;
+    let response = Response::OplockBreak(body);
+    let frames = seal(vec![Outgoing { header, response, sealing }]);
+    let frame: Vec<u8> = frames.into_iter().flatten().flatten().collect();
+    Bytes::from(frame).slice(PREFIX_SIZE..)
+}

@@ -1,0 +1,479 @@
+//! Storage steps that the cluster has decided: removals and renames, and the open intents that a
+//! dead node left behind.
+//!
+//! Each step is idempotent: a node may have carried it out and died before it could record that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, DutyId, IntentId, OpenRef, Place};
+use holdfast_cluster::gap::{self, Gap};
+use holdfast_cluster::outcome::{Duty, DutyKind, Outcome};
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
+use holdfast_proto::types::{CompletionFilter, CreateAction, FileKey, VolumeId};
+use holdfast_vfs::{DirRef, IntentMark, Named, RenameMode, VfsError};
+use tracing::{debug, info, warn};
+
+use crate::active_work::WorkItem;
+use crate::opens::gate::GateError;
+use crate::ports::{SubmitError, Vfs};
+use crate::request::Failure;
+use crate::request::submit::submit_until_decided;
+use crate::{Node, places};
+
+/// Pause before a step is tried again because the storage did not answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the response to a CLOSE waits for a deletion that another request or node carries out.
+const DELETION_LIMIT: Duration = Duration::from_secs(30);
+/// How often it checks that.
+const DELETION_CHECK: Duration = Duration::from_millis(10);
+
+/// Carries a duty out and records its end in the log. Returns the storage's result, for a client
+/// that may wait for it. If no client can tell the difference, the end is recorded after the return.
+pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
+    let life = node.cluster.life();
+    let held = node.active_work.claim(WorkItem::Duty(duty.id)).await;
+    if let (true, DutyKind::Delete { file, place, .. }) =
+        (planted::is(PlantedBug::DeletionByPath), &duty.kind)
+    {
+        end(node, duty.id, true).await;
+        tokio::spawn(remove_by_path(Arc::clone(node), file.volume, place.clone()));
+        return Ok(());
+    }
+    gap::pass(Gap::DecisionToStorage).await;
+    avoid_silly_rename(node, &duty.kind).await;
+    let result = loop {
+        let entered = node
+            .gate
+            .enter_for_node(|state| state.duty(duty.id).is_some_and(|record| record.owner == life));
+        let permit = match entered.await {
+            Ok(permit) => permit,
+            // Another task of this node came first. Without its result, the client has to find out
+            // on a new connection.
+            Err(GateError::Lost) if node.cluster.state().duty(duty.id).is_none() => {
+                return node.active_work.duty_result(duty.id).unwrap_or(Err(VfsError::Unavailable));
+            }
+            // This incarnation has ended, and another node gets the duty.
+            Err(_) => return Err(VfsError::Fenced),
+        };
+        note_creation(node, &duty.kind).await;
+        let result = step(node, duty).await;
+        drop(permit);
+        match result {
+            // The duty stays in the log, and passes to another node when this life ends.
+            Err(VfsError::Unavailable) if node.storage.ends_life() => {
+                // The outcome is unknown, so a request that waits for it must get no response.
+                for connection in node.connections() {
+                    connection.close("a mount of this node is dead");
+                }
+                return result;
+            }
+            Err(VfsError::Unavailable) if !planted::is(PlantedBug::UnansweredStepFails) => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            // The duty stays in the log and passes to another node.
+            Err(VfsError::Fenced) => {
+                node.storage_refuses();
+                return Err(VfsError::Fenced);
+            }
+            other => break other,
+        }
+    };
+    node.active_work.record_duty_result(duty.id, result.clone());
+    gap::pass(Gap::StorageToDecision).await;
+    if let Err(error) = &result {
+        let (step, path) = described(&duty.kind);
+        match is_usual(&duty.kind, error) {
+            true => {
+                debug!(duty = ?duty.id, path, %error, "refused a client's request to {step}")
+            }
+            false => warn!(duty = ?duty.id, path, %error, "the storage has refused to {step}"),
+        }
+    }
+    if result.is_ok() && node.cluster.may_end_later(duty.id) {
+        sometimes!("deletion_is_answered_before_its_end_is_recorded");
+        let (node, duty) = (Arc::clone(node), duty.id);
+        tokio::spawn(async move {
+            end(&node, duty, true).await;
+            drop(held);
+        });
+    } else {
+        end(node, duty.id, result.is_ok()).await;
+    }
+    result
+}
+
+/// Waits until a name is removed that other requests or nodes still have to do with: they carry its deletion out. Gives
+/// up after [`DELETION_LIMIT`].
+pub async fn wait_for_deletion(node: &Node, file: FileKey, place: &Place) {
+    let waits = async {
+        while node.cluster.state().is_being_deleted(file, place) {
+            sometimes!("close_waits_for_another_step_of_its_file");
+            tokio::time::sleep(DELETION_CHECK).await;
+        }
+    };
+    if tokio::time::timeout(DELETION_LIMIT, waits).await.is_err() {
+        warn!(path = place.path, "a file was closed before it could be deleted");
+    }
+}
+
+/// Records the creation time of a file that loses its name, for the next file that gets the name. A
+/// time that cannot be read does not stop the step.
+async fn note_creation(node: &Node, kind: &DutyKind) {
+    let (file, place) = match kind {
+        DutyKind::Delete { file, place, directory: false } => (file, place),
+        DutyKind::Rename { file, from, directory: false, link: false, .. } => (file, from),
+        DutyKind::Delete { .. } | DutyKind::Rename { .. } => return,
+    };
+    let (Some(vfs), Ok(at)) = (node.volume(file.volume), places::of_file(place, *file)) else {
+        return;
+    };
+    if !place.is_stream()
+        && let Ok(stat) = vfs.stat(node.issuer(), &at).await
+    {
+        node.tunnel.note_creation(place.parent, place.name(), stat.times.creation);
+    }
+}
+
+/// True for refusals that are no fault of the storage and that clients handle. A client copies a
+/// file, for example, that cannot be moved to another file system.
+fn is_usual(kind: &DutyKind, error: &VfsError) -> bool {
+    let is_rename = matches!(kind, DutyKind::Rename { .. });
+    is_rename
+        && matches!(
+            error,
+            VfsError::LeavesVolume | VfsError::DirectoryNotEmpty | VfsError::AlreadyExists
+        )
+}
+
+/// What a step does, and the path that it concerns, for logs.
+fn described(kind: &DutyKind) -> (&'static str, &str) {
+    match kind {
+        DutyKind::Delete { place, .. } => ("delete a file or directory", &place.path),
+        DutyKind::Rename { from, link: true, .. } => ("link a file", &from.path),
+        DutyKind::Rename { from, .. } => ("rename a file or directory", &from.path),
+    }
+}
+
+/// Refuses a deletion that the storage would refuse. Deletions are carried out with the last close,
+/// when no client can be told of an error any more. What the storage cannot predict is only logged
+/// then.
+pub async fn check_removable(node: &Node, place: &Place, file: FileKey) -> Result<(), Failure> {
+    let permit = node.gate.enter_to_look().await?;
+    let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+    let dir = places::parent_dir(place)?;
+    let what = Named { dir: &dir, name: place.name(), key: file };
+    let told = vfs.may_remove(node.issuer(), what).await;
+    drop(permit);
+    match told {
+        Err(error @ (VfsError::AccessDenied | VfsError::ReadOnly)) => {
+            warn!(
+                path = place.path, %error,
+                "the storage does not permit this node to delete a file"
+            );
+            Err(error.into())
+        }
+        // The file may have been renamed meanwhile.
+        _ => Ok(()),
+    }
+}
+
+/// Planted bug: removes whatever file has the name now.
+async fn remove_by_path(node: Arc<Node>, volume: VolumeId, place: Place) {
+    let (Some(vfs), Ok(dir)) = (node.volume(volume), places::parent_dir(&place)) else { return };
+    if let Ok(Some(found)) = vfs.lookup(node.issuer(), &dir, place.name()).await {
+        let what = Named { dir: &dir, name: place.name(), key: found.stat.key };
+        // No request waits for the result.
+        let _ = vfs.remove(node.issuer(), what).await;
+    }
+}
+
+async fn end(node: &Node, duty: DutyId, done: bool) {
+    let command = Command::EndDuty { duty, done };
+    if submit_until_decided(node, command, "the end of a storage operation").await.is_none() {
+        warn!(?duty, "this incarnation has ended: another node has to finish a storage operation");
+    }
+}
+
+/// True if a deletion has to be stable before it is confirmed. On shares that do not promise that, a host that loses
+/// power may bring the file back.
+fn syncs_deletions(node: &Node, duty: &Duty) -> bool {
+    let state = node.cluster.state();
+    state.share(duty.share).is_none_or(|share| share.settings.continuously_available)
+}
+
+pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
+    match &duty.kind {
+        DutyKind::Delete { file, place, .. } => {
+            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let dir = places::parent_dir(place)?;
+            let what = Named { dir: &dir, name: place.name(), key: *file };
+            match vfs.remove(node.issuer(), what).await {
+                // What held the name was removed after an earlier attempt.
+                Err(VfsError::Replaced { expected, .. }) if expected == dir.key => return Ok(()),
+                removed => removed?,
+            };
+            if !syncs_deletions(node, duty) || planted::is(PlantedBug::RemovalNotSynced) {
+                return Ok(());
+            }
+            sync_unless_gone(node, &**vfs, &dir).await
+        }
+        DutyKind::Rename { file, from, to, replace, directory, aside, link } => {
+            let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
+            let (from_dir, to_dir) = (places::parent_dir(from)?, places::parent_dir(to)?);
+            let what = Named { dir: &from_dir, name: from.name(), key: *file };
+            let replaced = replace.zip(aside.as_ref());
+            match (*replace, aside) {
+                (Some(replaced), Some(aside)) => {
+                    set_aside(node, &**vfs, replaced, to, aside).await?
+                }
+                // A directory replaces a file in two steps. The name is free if a node has failed between them.
+                (Some(replaced), None) if !to.is_stream() && !directory => {
+                    check_name_taken(node, &**vfs, replaced, to).await?
+                }
+                _ => {}
+            }
+            let mode = replace.map_or(RenameMode::NeverReplace, RenameMode::Replace);
+            let moved = match link {
+                true => vfs.link(node.issuer(), what, &to_dir, to.name(), mode).await,
+                false => {
+                    vfs.rename(node.issuer(), what, &to_dir, to.name(), mode).await.map(|_| ())
+                }
+            };
+            if let (Some((replaced, aside)), Err(error)) = (replaced, &moved)
+                && !matches!(error, VfsError::Unavailable | VfsError::Fenced)
+            {
+                take_back(node, &**vfs, replaced, to, aside).await;
+            }
+            moved?;
+            vfs.sync_dir(node.issuer(), &to_dir).await?;
+            if from_dir.key != to_dir.key && !link {
+                vfs.sync_dir(node.issuer(), &from_dir).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn sync_unless_gone(node: &Node, vfs: &dyn Vfs, dir: &DirRef) -> Result<(), VfsError> {
+    match vfs.sync_dir(node.issuer(), dir).await {
+        Err(error) if error.is_gone() => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Fails if the name that a rename is to replace has become free since its lookup. `name` has the
+/// case of the file that had it, so the request has to begin again with the client's spelling.
+async fn check_name_taken(
+    node: &Node,
+    vfs: &dyn Vfs,
+    expected: FileKey,
+    name: &Place,
+) -> Result<(), VfsError> {
+    match vfs.lookup(node.issuer(), &places::parent_dir(name)?, name.name()).await? {
+        Some(_) => Ok(()),
+        None => Err(VfsError::Replaced { expected, found: None }),
+    }
+}
+
+/// Gives an open file that is about to lose its name another one in the hidden folder, where any
+/// node can open it again. If the storage has no hard links, the file is moved there.
+async fn set_aside(
+    node: &Node,
+    vfs: &dyn Vfs,
+    file: FileKey,
+    from: &Place,
+    aside: &Place,
+) -> Result<(), VfsError> {
+    let (dir, hidden) = (places::parent_dir(from)?, places::parent_dir(aside)?);
+    let what = Named { dir: &dir, name: from.name(), key: file };
+    let mode = RenameMode::NeverReplace;
+    let linked = vfs.link(node.issuer(), what, &hidden, aside.name(), mode).await;
+    let kept = match linked {
+        Err(VfsError::NotSupported | VfsError::AccessDenied | VfsError::Io { .. }) => {
+            let moved = vfs.rename(node.issuer(), what, &hidden, aside.name(), mode).await;
+            moved.map(|_| ())
+        }
+        linked => linked,
+    };
+    match kept {
+        // Files with a quota or subvolume of their own cannot be moved to the hidden folder.
+        Err(VfsError::LeavesVolume) => Err(VfsError::Busy),
+        Err(error) => Err(error),
+        Ok(()) => vfs.sync_dir(node.issuer(), &hidden).await,
+    }
+}
+
+/// Closes this node's idle descriptors of the open file that a rename replaces, where they would leave it a hidden name.
+/// Its opens open it again when they need it.
+async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
+    let DutyKind::Rename { replace: Some(file), aside: Some(_), .. } = kind else { return };
+    if !node.volume(file.volume).is_some_and(|vfs| vfs.has_silly_rename()) {
+        return;
+    }
+    let state = node.cluster.state();
+    let opens = state.file(*file).into_iter().flat_map(|file| file.opens());
+    let local_opens: Vec<_> = opens
+        .filter_map(|open| node.sessions.get(open.bound_to()?.1)?.file_open(open.open_ref()))
+        .collect();
+    for open in local_opens {
+        // The storage step meets the same outage, and waits for its end.
+        if let Err(error) = open.descriptor.close_if_idle(&node.gate).await {
+            debug!(%file, %error, "cannot close a file before it is replaced");
+        }
+    }
+}
+
+/// Undoes [`set_aside`] after a failed rename, so that the file has only its own name again.
+async fn take_back(node: &Node, vfs: &dyn Vfs, file: FileKey, to: &Place, aside: &Place) {
+    let taken_back = async {
+        let (dir, hidden) = (places::parent_dir(to)?, places::parent_dir(aside)?);
+        let what = Named { dir: &hidden, name: aside.name(), key: file };
+        vfs.rename(node.issuer(), what, &dir, to.name(), RenameMode::NeverReplace).await
+    };
+    if let Err(error) = taken_back.await {
+        warn!(
+            path = aside.path, name = to.path, %error,
+            "cannot undo a failed rename: the file that it was to replace stays in a hidden folder"
+        );
+    }
+}
+
+/// Settles an intent whose node died or whose request gave up. The intent's mark on the file shows
+/// whether the file was created.
+pub async fn resolve_intent(node: &Arc<Node>, intent: IntentId) {
+    let life = node.cluster.life();
+    let _held = node.active_work.claim(WorkItem::Intent(intent)).await;
+    loop {
+        let entered = node
+            .gate
+            .enter_for_node(|state| state.intent(intent).is_some_and(|found| found.owner == life));
+        // The intent was settled meanwhile, or belongs to another node now.
+        let Ok(permit) = entered.await else { return };
+        let decided = decide_intent(node, intent).await;
+        drop(permit);
+        gap::pass(Gap::StorageToDecision).await;
+        let command = match decided {
+            Ok(Some(command)) => command,
+            // A replay of the CREATE has settled the intent meanwhile.
+            Ok(None) => return,
+            Err(error) => {
+                warn!(?intent, %error, "cannot finish an interrupted CREATE yet: trying again");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+        };
+        match node.cluster.submit(command).await {
+            Ok(outcome) => {
+                info!(?intent, ?outcome, "finished an interrupted CREATE");
+                close_unasked(node, outcome).await;
+                return;
+            }
+            Err(SubmitError::Ended) => return,
+            Err(error) => warn!(
+                ?intent, %error,
+                "cannot record the end of an interrupted CREATE yet: trying again"
+            ),
+        }
+    }
+}
+
+/// Closes the open that a settled intent was granted, because its request has failed. An open that
+/// the client can find by sending the CREATE again is kept.
+async fn close_unasked(node: &Arc<Node>, outcome: Outcome) {
+    let Outcome::Granted(grant) = outcome else { return };
+    let state = node.cluster.state();
+    let Some(found) = state.open_at(grant.open) else { return };
+    let (findable, bound) = (found.is_findable(), found.bound_to());
+    drop(state);
+    if !findable {
+        close_unanswered(node, grant.open).await;
+    } else if let Some((_, session)) = bound {
+        // The client may never ask again. The reconciler then finishes the open.
+        node.active_work.note_unanswered(session);
+    }
+}
+
+/// Releases an open that the log binds to a session of this node although the session does not have
+/// it. The open then waits for its client, as after a lost connection.
+pub async fn release(node: &Node, open: OpenRef) -> Result<(), SubmitError> {
+    node.gate.seal(open);
+    node.gate.drain_open(open).await;
+    gap::pass(Gap::DrainToRelease).await;
+    if node.cluster.submit(Command::ReleaseOpen { open }).await? == Outcome::Done {
+        info!(open = %open.open, "released an open that no session of this node has");
+    }
+    Ok(())
+}
+
+/// Closes an open whose client never got a response, so that no trace of it remains. A file that
+/// its CREATE made is deleted if the client requested deletion on close. If the cluster does not
+/// reply, the reconciler finds the open later.
+pub async fn close_unanswered(node: &Arc<Node>, open: OpenRef) {
+    let state = node.cluster.state();
+    let Some(found) = state.open_at(open) else { return };
+    let abandoned = found.generation > 1 || found.action != CreateAction::Created;
+    let session = found.bound_to().map(|(_, session)| session);
+    drop(state);
+    node.gate.seal(open);
+    node.gate.drain_open(open).await;
+    let changed = CompletionFilter::NONE;
+    let command = Command::CloseOpen { open, abandoned, unchanged: false, changed };
+    match node.cluster.submit(command).await {
+        Ok(Outcome::Closed { duty: Some(duty) }) => {
+            // The result is recorded in the log, and no request waits for it.
+            let _ = run(node, &duty).await;
+        }
+        Ok(_) => {}
+        Err(error) => {
+            warn!(
+                %error, open = %open.open,
+                "cannot close an open whose client got no response: trying again later"
+            );
+            if let Some(session) = session {
+                node.active_work.note_unanswered(session);
+            }
+        }
+    }
+}
+
+pub async fn decide_intent(node: &Node, intent: IntentId) -> Result<Option<Command>, VfsError> {
+    let state = node.cluster.state();
+    let Some(record) = state.intent(intent) else { return Ok(None) };
+    if record.target.is_some() {
+        // An overwrite that was not granted was not answered either: it counts as never requested.
+        return Ok(Some(Command::FailCreate { intent, untouched: false }));
+    }
+    let vfs = node.volume(record.place.parent.volume).ok_or(VfsError::NotSupported)?;
+    let dir = places::parent_dir(&record.place)?;
+    let mark = IntentMark(u128::from(intent.0));
+    let found = match vfs.find_mark(node.issuer(), &dir, record.place.name()).await {
+        // An intent does not keep clients from deleting a directory that is still empty.
+        Err(error) if error.is_gone() => None,
+        found => found?,
+    };
+    // Done while the log still records that this node uses the volume.
+    if let Err(error) = vfs.discard_staged(node.issuer(), mark).await {
+        warn!(?intent, %error, "cannot remove a staged file");
+    }
+    match found {
+        Some(found) if found.mark == mark => {
+            sometimes!("file_of_a_lost_create_is_found");
+            vfs.sync_dir(node.issuer(), &dir).await?;
+            Ok(Some(Command::GrantCreate {
+                intent,
+                file: found.key,
+                action: CreateAction::Created,
+                place: record.place.clone(),
+            }))
+        }
+        _ => {
+            sometimes!("file_of_a_lost_create_was_never_made");
+            // A CREATE that cannot be sent again leaves no mark. Its file may exist, and the next
+            // client that opens it relies on its name.
+            sync_unless_gone(node, &**vfs, &dir).await?;
+            Ok(Some(Command::FailCreate { intent, untouched: false }))
+        }
+    }
+}

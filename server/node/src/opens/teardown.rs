@@ -1,0 +1,120 @@
+//! The end of opens on this node: no storage operation begins any more, those under way end, written data is
+//! synced, and descriptors are closed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use holdfast_cluster::gap::{self, Gap};
+use holdfast_cluster::outcome::Duty;
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::sometimes;
+use holdfast_proto::types::OpenId;
+use holdfast_vfs::VfsError;
+use tracing::{debug, warn};
+
+use crate::opens::syncs;
+use crate::session::LocalOpen;
+use crate::{Node, change_notify, duties};
+
+/// Files that are synced at the same time when a session ends.
+const SYNCS_MAX: usize = 16;
+/// How long a sync is repeated while the storage cannot be reached.
+const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
+/// Pause before a sync is repeated.
+const SYNC_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Seals opens of this node and waits until their storage operations have ended; no new one begins.
+/// Written data is stable then, except through the returned opens, which their clients must not use
+/// again. A repeated call does no harm.
+pub async fn seal(node: &Node, opens: &[Arc<LocalOpen>]) -> Vec<OpenId> {
+    for open in opens {
+        node.gate.seal(open.open);
+    }
+    if !planted::is(PlantedBug::NoDrainAtRelease) {
+        for open in opens {
+            node.gate.drain_open(open.open).await;
+        }
+    }
+    let must_sync = |open: &&Arc<LocalOpen>| {
+        open.descriptor.is_unsynced() && !planted::is(PlantedBug::ReleasedUnsynced)
+    };
+    let unsynced: Vec<_> = opens.iter().filter(must_sync).collect();
+    let mut lost = Vec::new();
+    for some in unsynced.chunks(SYNCS_MAX) {
+        let synced = join_all(some.iter().map(|open| make_stable(node, open))).await;
+        lost.extend(some.iter().zip(synced).filter(|(_, ok)| !ok).map(|(open, _)| open.open.open));
+    }
+    change_notify::report(node, opens).await;
+    gap::pass(Gap::DrainToRelease).await;
+    lost
+}
+
+/// Releases opens whose end is in the log. Closes their descriptors, refuses requests that still
+/// wait, and carries out the storage steps that the log has decided. `detached` are the opens that
+/// stay in the cluster's state for their client.
+pub async fn release(
+    node: &Arc<Node>,
+    opens: Vec<Arc<LocalOpen>>,
+    detached: &[OpenId],
+    duties: Vec<Duty>,
+) {
+    debug!(opens = opens.len(), detached = detached.len(), "opens of a session ended");
+    node.watches.end(&opens).await;
+    drop(opens);
+    for duty in duties {
+        // The result is recorded in the log, where waiting requests read it.
+        let _ = duties::run(node, &duty).await;
+    }
+}
+
+/// Syncs the data of a sealed open. False if some of it may be lost.
+///
+/// The session and another node may end the open at the same time. Both get the result of one sync,
+/// because none may reach the storage after either of them has recorded the end.
+async fn make_stable(node: &Node, open: &LocalOpen) -> bool {
+    // Other nodes that wait for the open get the answer "not now" between two attempts, too.
+    let _syncing = node.syncs.begin(open.session, node.clock.boot());
+    *open.last_sync.get_or_init(|| sync_until_answered(node, open)).await
+}
+
+/// False if the sync fails. A node that no longer owns the open cannot judge that, and returns true.
+///
+/// A storage that cannot be reached has lost nothing yet, so the sync is repeated for a while. The
+/// open would otherwise end with its connection although its client was promised that it stays.
+async fn sync_until_answered(node: &Node, open: &LocalOpen) -> bool {
+    let begun = node.clock.boot();
+    loop {
+        let Ok(permit) = node.gate.enter_sealed(open.open).await else { return true };
+        let synced = syncs::make_stable(node, open).await;
+        drop(permit);
+        match synced {
+            Ok(()) => return true,
+            // Every write that was acknowledged is stable. The sync was for one that failed, which the client repeats.
+            Err(_) if open.stable_writes && node.storage.is_lost(open.file.volume) => {
+                sometimes!("open_outlives_its_mount");
+                return true;
+            }
+            Err(VfsError::Unavailable)
+                if !node.storage.is_lost(open.file.volume) && may_recover(node, begun) =>
+            {
+                sometimes!("sync_at_the_end_is_repeated");
+                node.storage.request_probe();
+                tokio::time::sleep(SYNC_RETRY_INTERVAL).await;
+            }
+            Err(error) => {
+                warn!(
+                    open = %open.open.open, %error,
+                    "cannot sync a file: its last writes may be lost, and its open is closed"
+                );
+                return false;
+            }
+        }
+    }
+}
+
+/// True if a sync that has had no answer since `begun` is tried again. There is no limit while the whole volume is stalled.
+fn may_recover(node: &Node, begun: Duration) -> bool {
+    let now = node.clock.boot();
+    now.saturating_sub(begun) < UNREACHABLE_MAX || node.storage.is_slow(now)
+}

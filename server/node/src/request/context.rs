@@ -1,0 +1,106 @@
+//! What each handler gets, by the needs of its opcode. Ids of the request are resolved before: a
+//! handler never looks one up.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_proto::types::SessionId;
+
+use crate::Node;
+use crate::connection::Connection;
+use crate::request::Pending;
+use crate::session::{Session, Tree};
+
+/// Fields of the request's header, and how it was protected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RequestInfo {
+    pub message_id: u64,
+    /// Status.ChannelSequence of the request.
+    pub channel_sequence: u16,
+    /// SMB2_FLAGS_REPLAY_OPERATION.
+    pub replay: bool,
+    /// SMB2_FLAGS_RELATED_OPERATIONS.
+    pub related: bool,
+    /// Another request of the same compound follows.
+    pub followed: bool,
+    /// What the related requests that follow do with the open of this one.
+    pub open_use: OpenUse,
+    /// The request came encrypted.
+    pub encrypted: bool,
+    /// The request was signed, and the signature is right.
+    pub signed: bool,
+}
+
+/// What a compound does with the open that its CREATE makes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum OpenUse {
+    /// More than queries, or the open outlives the compound.
+    #[default]
+    Other,
+    /// Queries it and closes it.
+    Queried,
+    /// Closes it, after no other queries than those that the file's directory entry answers.
+    EntryQueried,
+}
+
+/// Context of opcodes that need no session.
+#[derive(Clone, Debug)]
+pub struct ConnectionContext {
+    pub node: Arc<Node>,
+    pub connection: Arc<Connection>,
+    pub info: RequestInfo,
+    /// SessionId of the header.
+    pub session_id: SessionId,
+    /// The session with this id, if the connection serves it.
+    pub session: Option<Arc<Session>>,
+    /// The whole request, for the preauthentication hashes.
+    pub message: Bytes,
+}
+
+/// Context of opcodes that need a session.
+#[derive(Clone, Debug)]
+pub struct SessionContext {
+    pub node: Arc<Node>,
+    pub connection: Arc<Connection>,
+    pub info: RequestInfo,
+    pub pending: Arc<Pending>,
+    pub session: Arc<Session>,
+}
+
+/// Context of opcodes on a tree connect to IPC$. Opcodes with a FileId also get the pipe.
+#[derive(Clone, Debug)]
+pub struct PipeContext {
+    pub node: Arc<Node>,
+    pub connection: Arc<Connection>,
+    pub info: RequestInfo,
+    pub pending: Arc<Pending>,
+    pub session: Arc<Session>,
+    /// TreeId.
+    pub tree: u32,
+}
+
+/// Context of opcodes on a tree connect to a share of files. Opcodes with a FileId also get the
+/// open that it denotes.
+#[derive(Clone, Debug)]
+pub struct RequestContext {
+    pub node: Arc<Node>,
+    pub connection: Arc<Connection>,
+    pub info: RequestInfo,
+    pub pending: Arc<Pending>,
+    pub session: Arc<Session>,
+    pub tree: Arc<Tree>,
+}
+
+impl RequestContext {
+    /// Announces that the request is about to wait for other clients. Its interim response is then
+    /// sent at once, and not only after [`crate::limits::INTERIM_AFTER`].
+    pub fn will_wait(&self) {
+        self.pending.will_wait();
+    }
+
+    /// Waits until the client cancels the request or its connection closes. The handler decides
+    /// what follows: its future is never dropped before it ends.
+    pub async fn cancelled(&self) {
+        self.pending.cancelled().await;
+    }
+}

@@ -1,0 +1,153 @@
+//! What handlers return: a reply, or the reason why there is none.
+
+use bytes::Bytes;
+use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::outcome::Refusal;
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::{FileId, Response};
+use holdfast_proto::types::SessionId;
+use holdfast_vfs::VfsError;
+
+use crate::opens::gate::GateError;
+use crate::ports::SubmitError;
+use crate::request::nt_status;
+
+/// Id that a response gives out. The response's header contains it, and later related requests of a
+/// compound refer to it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Given {
+    #[default]
+    Nothing,
+    /// SESSION_SETUP: the session, even while it is being set up.
+    Session(SessionId),
+    /// TREE_CONNECT: the tree connect.
+    Tree(u32),
+    /// CREATE: the open.
+    Open(FileId),
+}
+
+/// A reply with a response of the request's opcode.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    /// SUCCESS, or a status that comes with a full response, such as BUFFER_OVERFLOW or
+    /// MORE_PROCESSING_REQUIRED.
+    pub status: NtStatus,
+    pub response: Response,
+    pub given: Given,
+    /// The open that the response is about. The response is not sent if this node has lost the open
+    /// by then. The dispatcher sets this for requests on an open; CREATE sets it itself.
+    pub about: Option<OpenRef>,
+}
+
+impl Reply {
+    /// SUCCESS with this response.
+    pub fn success(response: impl Into<Response>) -> Reply {
+        Reply {
+            status: NtStatus::SUCCESS,
+            response: response.into(),
+            given: Given::Nothing,
+            about: None,
+        }
+    }
+
+    /// Replaces the status.
+    pub fn with_status(self, status: NtStatus) -> Reply {
+        Reply { status, ..self }
+    }
+
+    /// Sets the id that the response gives out.
+    pub fn giving(self, given: Given) -> Reply {
+        Reply { given, ..self }
+    }
+
+    /// Sets the open that the response is about.
+    pub fn about(self, open: OpenRef) -> Reply {
+        Reply { about: Some(open), ..self }
+    }
+}
+
+/// Why a request gets no response of its opcode.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Failure {
+    /// An error response ([MS-SMB2] 2.2.2) with this status and, if there is any, ErrorData, which
+    /// may be empty.
+    Status { status: NtStatus, data: Option<Bytes> },
+    /// The cluster has no leader, or has not answered: the connection is closed, so that the client tries elsewhere.
+    NotReady,
+    /// The storage refuses this incarnation: a fencer has acted, even if the log does not record
+    /// that yet.
+    Fenced,
+    /// The connection is closed without a response.
+    Disconnect(&'static str),
+}
+
+/// What every handler returns.
+pub type HandlerResult = Result<Reply, Failure>;
+
+impl Failure {
+    /// An error response with ErrorData, for example BUFFER_TOO_SMALL.
+    pub fn with_data(status: NtStatus, data: impl Into<Bytes>) -> Failure {
+        Failure::Status { status, data: Some(data.into()) }
+    }
+
+    /// INFO_LENGTH_MISMATCH of QUERY_INFO, with ErrorData that is present and empty ([MS-SMB2]
+    /// 3.3.5.20.1, 3.3.5.20.2).
+    pub fn info_length_mismatch() -> Failure {
+        Failure::with_data(NtStatus::INFO_LENGTH_MISMATCH, Bytes::new())
+    }
+}
+
+impl From<NtStatus> for Failure {
+    fn from(status: NtStatus) -> Failure {
+        Failure::Status { status, data: None }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Failure {
+        match refusal {
+            Refusal::NodeGone => Failure::NotReady,
+            other => nt_status::of_refusal(other).into(),
+        }
+    }
+}
+
+impl From<&VfsError> for Failure {
+    fn from(error: &VfsError) -> Failure {
+        match error {
+            VfsError::Unavailable => Failure::NotReady,
+            VfsError::Fenced => Failure::Fenced,
+            other => nt_status::of_vfs(other).into(),
+        }
+    }
+}
+
+impl From<VfsError> for Failure {
+    fn from(error: VfsError) -> Failure {
+        Failure::from(&error)
+    }
+}
+
+impl From<SubmitError> for Failure {
+    fn from(error: SubmitError) -> Failure {
+        match error {
+            SubmitError::Unknown => Failure::NotReady,
+            SubmitError::Ended => Failure::Disconnect("this incarnation of the node has ended"),
+        }
+    }
+}
+
+impl From<GateError> for Failure {
+    fn from(error: GateError) -> Failure {
+        match error {
+            GateError::Locked => NtStatus::FILE_LOCK_CONFLICT.into(),
+            GateError::Closed => NtStatus::FILE_CLOSED.into(),
+            // The open was taken over during the request. The node that owns it now answers.
+            GateError::Lost => Failure::Disconnect("another node serves the open now"),
+            GateError::Ended => Failure::Disconnect("this incarnation of the node has ended"),
+            // Operations that enter through `begin_io` break the leases and try again. Here nothing
+            // has broken them.
+            GateError::MustBreak => NtStatus::FILE_NOT_AVAILABLE.into(),
+        }
+    }
+}

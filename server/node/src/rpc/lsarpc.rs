@@ -1,0 +1,211 @@
+//! The local security authority, as far as clients need it to show names in access control lists
+//! ([MS-LSAT] 3.1.4, [MS-LSAD] 3.1.4.4).
+
+use holdfast_proto::NtStatus;
+use holdfast_proto::rpc::lsarpc::{
+    Domain, HandleResponse, LookupNamesResponse, LookupSidsResponse, PolicyHandle,
+    PolicyInformation, QueryPolicyResponse, Request, SidUse, TranslatedName, TranslatedSid,
+};
+use holdfast_proto::rpc::pdu::FaultStatus;
+use holdfast_proto::types::Sid;
+
+use super::Facts;
+use super::channel::Answer;
+use super::principals::{self, Principal};
+use crate::auth::DomainQuestion;
+
+/// The handle that every client gets. Nothing is stored for it, so that one handle is enough for all.
+const POLICY: PolicyHandle = PolicyHandle(*b"\0\0\0\0holdfast, policy");
+
+/// Returns the encoded results of one call, or what a domain controller must be asked first.
+pub(super) fn answer(opnum: u16, stub: &[u8], facts: &Facts<'_>) -> Result<Answer, FaultStatus> {
+    let request = Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?;
+    let questions: Vec<DomainQuestion> = match &request {
+        Request::LookupSids { sids, .. } => {
+            sids.iter().filter_map(|sid| principals::question_of_sid(facts, sid)).collect()
+        }
+        Request::LookupNames { names, .. } => {
+            names.iter().filter_map(|name| principals::question_of_name(facts, name)).collect()
+        }
+        _ => Vec::new(),
+    };
+    match questions.is_empty() {
+        true => results(request, facts).map(Answer::Now),
+        false => Ok(Answer::AfterLookUp(questions)),
+    }
+}
+
+/// Returns the encoded results of one call with what is known now.
+pub(super) fn answer_now(
+    opnum: u16,
+    stub: &[u8],
+    facts: &Facts<'_>,
+) -> Result<Vec<u8>, FaultStatus> {
+    results(Request::decode(opnum, stub).map_err(|_| FaultStatus::BAD_STUB_DATA)?, facts)
+}
+
+fn results(request: Request, facts: &Facts<'_>) -> Result<Vec<u8>, FaultStatus> {
+    match request {
+        Request::OpenPolicy => {
+            Ok(HandleResponse { policy: POLICY, status: NtStatus::SUCCESS }.encode())
+        }
+        Request::Close(policy) => {
+            check(policy)?;
+            Ok(HandleResponse { policy: PolicyHandle::NONE, status: NtStatus::SUCCESS }.encode())
+        }
+        Request::QueryPolicy { policy, class } => {
+            check(policy)?;
+            Ok(QueryPolicyResponse(policy_information(class, facts)).encode())
+        }
+        Request::LookupSids { policy, sids, flags } => {
+            check(policy)?;
+            let mut domains = Domains::default();
+            let names = sids.iter().map(|sid| domains.name_of(facts, sid)).collect();
+            Ok(LookupSidsResponse { domains: domains.0, names, flags }.encode())
+        }
+        Request::LookupNames { policy, names, form } => {
+            check(policy)?;
+            let mut domains = Domains::default();
+            let sids = names.iter().map(|name| domains.sid_of(facts, name)).collect();
+            Ok(LookupNamesResponse { domains: domains.0, sids, form }.encode())
+        }
+        Request::Unknown(_) => Err(FaultStatus::OP_RANGE_ERROR),
+    }
+}
+
+fn check(policy: PolicyHandle) -> Result<(), FaultStatus> {
+    if policy == POLICY { Ok(()) } else { Err(FaultStatus::CONTEXT_MISMATCH) }
+}
+
+fn policy_information(class: u16, facts: &Facts<'_>) -> Result<PolicyInformation, NtStatus> {
+    let domain = principals::own_domain(facts);
+    match class {
+        // A server without a domain is a workgroup of its own, as in wkssvc.
+        PolicyInformation::PRIMARY_DOMAIN => {
+            Ok(PolicyInformation::PrimaryDomain { name: domain.name })
+        }
+        PolicyInformation::ACCOUNT_DOMAIN => Ok(PolicyInformation::AccountDomain(domain)),
+        _ => Err(NtStatus::INVALID_PARAMETER),
+    }
+}
+
+/// The domains to which a response refers.
+#[derive(Default)]
+struct Domains(Vec<Domain>);
+
+impl Domains {
+    fn index(&mut self, domain: Domain) -> u32 {
+        let at = self.0.iter().position(|known| *known == domain).unwrap_or_else(|| {
+            self.0.push(domain);
+            self.0.len() - 1
+        });
+        at as u32
+    }
+
+    fn name_of(&mut self, facts: &Facts<'_>, sid: &Sid) -> TranslatedName {
+        match principals::by_sid(facts, sid) {
+            Some(Principal { used_for, name, domain, .. }) => {
+                TranslatedName { used_for, name, domain: Some(self.index(domain)) }
+            }
+            // [MS-LSAT] 3.1.4.9: the SID as text.
+            None => {
+                TranslatedName { used_for: SidUse::UNKNOWN, name: sid.to_string(), domain: None }
+            }
+        }
+    }
+
+    fn sid_of(&mut self, facts: &Facts<'_>, name: &str) -> TranslatedSid {
+        match principals::by_name(facts, name) {
+            Some(Principal { sid, used_for, domain, .. }) => {
+                TranslatedSid { used_for, sid: Some(sid), domain: Some(self.index(domain)) }
+            }
+            None => TranslatedSid { used_for: SidUse::UNKNOWN, sid: None, domain: None },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::command::{Command, DomainSettings, UserSettings};
+    use holdfast_proto::types::{FileTime, Guid, SessionId};
+
+    use super::*;
+    use crate::access::Token;
+    use crate::ports::Cluster;
+    use crate::server_identity::ServerIdentity;
+    use crate::testing::{LocalCluster, USER};
+
+    #[test]
+    fn users_and_well_known_sids_are_translated_both_ways() {
+        let cluster = LocalCluster::new();
+        let settings = UserSettings {
+            name: USER.to_owned(),
+            nt_hash: [0; 16],
+            disabled: false,
+            ..UserSettings::default()
+        };
+        cluster.apply(Command::PutUser { settings, replace: false });
+        let state = cluster.state();
+        let identity = ServerIdentity::of(&state).expect("a cluster");
+        let nobody = Sid::new(5, &[7]);
+        let caller = Token::new(&nobody, &[]);
+        let now = FileTime::default();
+        let domain_names = None;
+        let facts = Facts { state: &state, identity: &identity, caller, now, domain_names };
+        let own = principals::own_domain(&facts);
+        let qualified = format!(r"{}\ALICE", own.name.to_lowercase());
+        let at = format!("alice@{}", identity.names.dns);
+        for (name, domain, full) in [
+            (USER, &*own.name, USER),
+            (&*qualified, &*own.name, USER),
+            (&*at, &*own.name, USER),
+            ("everyone", "", "Everyone"),
+            (r"BUILTIN\users", "BUILTIN", "Users"),
+            (r"nt authority\system", "NT AUTHORITY", "SYSTEM"),
+        ] {
+            let mut domains = Domains::default();
+            let sid = domains.sid_of(&facts, name).sid.expect(name);
+            let told = domains.name_of(&facts, &sid);
+            assert_eq!((&*told.name, told.domain), (full, Some(0)));
+            assert_eq!((domains.0.len(), &*domains.0[0].name), (1, domain));
+        }
+        let mut domains = Domains::default();
+        for unknown in ["bob", r"elsewhere\alice", "", r"BUILTIN\alice"] {
+            assert_eq!(domains.sid_of(&facts, unknown).used_for, SidUse::UNKNOWN, "{unknown}");
+        }
+        let stranger = Sid::new(5, &[21, 1, 2, 3, 4]);
+        assert_eq!(domains.name_of(&facts, &stranger).name, "S-1-5-21-1-2-3-4");
+        assert!(domains.0.is_empty());
+    }
+
+    #[test]
+    fn domain_users_who_have_logged_on_have_the_name_of_their_domain() {
+        let cluster = LocalCluster::new();
+        cluster.apply(Command::SetDomain { settings: Some(DomainSettings::default()) });
+        let sid = Sid::new(5, &[21, 7, 8, 9, 1104]);
+        let name = "EXAMPLE\\a\"<b>'";
+        let life = cluster.life();
+        cluster.apply(Command::LogOn {
+            life,
+            session: SessionId::new(cluster.session_prefix(), 1),
+            user: name.to_owned(),
+            client_guid: Guid([1; 16]),
+            dialect: 0x311,
+            path: None,
+            domain_sid: Some(sid.clone()),
+        });
+        let state = cluster.state();
+        let identity = ServerIdentity::of(&state).expect("a cluster");
+        let nobody = Sid::new(5, &[7]);
+        let caller = Token::new(&nobody, &[]);
+        let now = FileTime::default();
+        let domain_names = None;
+        let facts = Facts { state: &state, identity: &identity, caller, now, domain_names };
+        let mut domains = Domains::default();
+        assert_eq!(domains.name_of(&facts, &sid).name, "a\"<b>'");
+        let expected = Domain { name: "EXAMPLE".to_owned(), sid: Sid::new(5, &[21, 7, 8, 9]) };
+        assert_eq!(domains.0, [expected]);
+        assert_eq!(domains.sid_of(&facts, &name.to_lowercase()).sid, Some(sid));
+        assert_eq!(domains.sid_of(&facts, "OTHER\\a\"<b>'").sid, None);
+    }
+}

@@ -1,0 +1,193 @@
+//! Users and groups by SID or name: those of the cluster, domain users who have logged on, and those of every Windows
+//! machine ([MS-DTYP] 2.4.2.4).
+
+use holdfast_cluster::state::{GroupRecord, UserRecord};
+use holdfast_proto::rpc::lsarpc::{Domain, SidUse};
+use holdfast_proto::types::{FoldedName, Sid};
+
+use super::Facts;
+use crate::auth::{DomainPrincipal, DomainQuestion, sid_of, sid_of_group, user_sid};
+
+/// Last part of the SID of the group that contains all users of the cluster, as in [`crate::access::Token`].
+const USERS_GROUP: u32 = 513;
+
+/// Domain, authority, further parts of the domain's SID, last part of the SID, type and name.
+type Known = (&'static str, u64, &'static [u32], u32, SidUse, &'static str);
+
+/// Users and groups that are the same on every machine.
+const KNOWN: [Known; 12] = [
+    ("", 1, &[], 0, SidUse::WELL_KNOWN_GROUP, "Everyone"),
+    ("", 3, &[], 0, SidUse::WELL_KNOWN_GROUP, "CREATOR OWNER"),
+    ("", 3, &[], 1, SidUse::WELL_KNOWN_GROUP, "CREATOR GROUP"),
+    ("", 3, &[], 4, SidUse::WELL_KNOWN_GROUP, "OWNER RIGHTS"),
+    ("NT AUTHORITY", 5, &[], 2, SidUse::WELL_KNOWN_GROUP, "NETWORK"),
+    ("NT AUTHORITY", 5, &[], 4, SidUse::WELL_KNOWN_GROUP, "INTERACTIVE"),
+    ("NT AUTHORITY", 5, &[], 7, SidUse::WELL_KNOWN_GROUP, "ANONYMOUS LOGON"),
+    ("NT AUTHORITY", 5, &[], 11, SidUse::WELL_KNOWN_GROUP, "Authenticated Users"),
+    ("NT AUTHORITY", 5, &[], 18, SidUse::WELL_KNOWN_GROUP, "SYSTEM"),
+    ("BUILTIN", 5, &[32], 544, SidUse::ALIAS, "Administrators"),
+    ("BUILTIN", 5, &[32], 545, SidUse::ALIAS, "Users"),
+    ("BUILTIN", 5, &[32], 551, SidUse::ALIAS, "Backup Operators"),
+];
+
+/// A user or a group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Principal {
+    pub sid: Sid,
+    pub used_for: SidUse,
+    pub name: String,
+    pub domain: Domain,
+}
+
+/// The domain of the cluster's own users.
+pub(super) fn own_domain(facts: &Facts<'_>) -> Domain {
+    let mut sid = user_sid(facts.identity.cluster_id, 0);
+    sid.sub_authorities.pop();
+    Domain { name: facts.identity.names.netbios.clone(), sid }
+}
+
+/// Finds the user or group with this SID.
+pub fn by_sid(facts: &Facts<'_>, sid: &Sid) -> Option<Principal> {
+    let own = own_domain(facts);
+    let has_it = |user: &&UserRecord| user.settings.sid.as_ref() == Some(sid);
+    if let Some(user) = facts.state.users().find(has_it) {
+        return Some(of_user(facts, user));
+    }
+    if let Some(group) = facts.state.groups().find(|group| group.sid.as_ref() == Some(sid)) {
+        return Some(of_group(facts, group));
+    }
+    if let Some((rid, domain)) = sid.sub_authorities.split_last()
+        && (sid.authority, domain) == (own.sid.authority, &*own.sid.sub_authorities)
+    {
+        if *rid == USERS_GROUP {
+            return Some(users_group(own));
+        }
+        if let Some(group) = facts.state.groups().find(|group| group.rid == *rid) {
+            return Some(of_group(facts, group));
+        }
+        let has_it = |user: &&UserRecord| user.rid == *rid && user.settings.sid.is_none();
+        return facts.state.users().find(has_it).map(|user| of_user(facts, user));
+    }
+    if let Some(name) = facts.state.domain_user(sid) {
+        return Some(of_domain_user(sid, name));
+    }
+    let found = known().find(|principal| principal.sid == *sid);
+    found.or_else(|| in_domain(facts, &DomainQuestion::Sid(sid.clone())))
+}
+
+/// The question for a domain controller about a SID that is unknown here. None if it is answered, or no SID of a domain.
+pub fn question_of_sid(facts: &Facts<'_>, sid: &Sid) -> Option<DomainQuestion> {
+    let is_of_domain = sid.authority == 5 && matches!(sid.sub_authorities[..], [21, _, _, _, _]);
+    let is_own = sid.parent() == Some(own_domain(facts).sid);
+    if !is_of_domain || is_own || by_sid(facts, sid).is_some() {
+        return None;
+    }
+    unanswered(facts, DomainQuestion::Sid(sid.clone()))
+}
+
+/// The question for a domain controller about a name that is unknown here. None if it is answered, or has no domain.
+pub fn question_of_name(facts: &Facts<'_>, name: &str) -> Option<DomainQuestion> {
+    let (domain, name) = parts(name);
+    let domain = domain.filter(|domain| !domain.is_empty() && !name.is_empty())?;
+    let own = &facts.identity.names;
+    let is_own = [&own.netbios, &own.dns].into_iter().any(|own| own.eq_ignore_ascii_case(domain));
+    if is_own || by_name(facts, &format!(r"{domain}\{name}")).is_some() {
+        return None;
+    }
+    unanswered(facts, DomainQuestion::name(domain, name))
+}
+
+fn unanswered(facts: &Facts<'_>, question: DomainQuestion) -> Option<DomainQuestion> {
+    facts.domain_names?.known(&question).is_none().then_some(question)
+}
+
+/// Finds what a domain controller has answered.
+fn in_domain(facts: &Facts<'_>, question: &DomainQuestion) -> Option<Principal> {
+    let DomainPrincipal { sid, kind, domain, name } = facts.domain_names?.known(question)??;
+    let domain = Domain { name: domain, sid: sid.parent()? };
+    Some(Principal { sid, used_for: kind, name, domain })
+}
+
+/// Splits a name from its domain, which is before it (`FILES\jane`), after it (`jane@files`) or missing.
+fn parts(name: &str) -> (Option<&str>, &str) {
+    match (name.split_once('\\'), name.rsplit_once('@')) {
+        (Some((domain, name)), _) => (Some(domain), name),
+        (None, Some((name, domain))) => (Some(domain), name),
+        (None, None) => (None, name),
+    }
+}
+
+/// Finds the user or group with this name, with or without its domain. Users come first.
+pub fn by_name(facts: &Facts<'_>, name: &str) -> Option<Principal> {
+    let (domain, name) = parts(name);
+    let own = own_domain(facts);
+    let is_meant = |known: &str| domain.is_none_or(|domain| known.eq_ignore_ascii_case(domain));
+    if is_meant(&own.name) || is_meant(&facts.identity.names.dns) {
+        if let Some(user) = facts.state.user_by_name(name) {
+            return Some(of_user(facts, user));
+        }
+        if let Some(group) = facts.state.group_by_name(name) {
+            return Some(of_group(facts, group));
+        }
+        let group = users_group(own);
+        if group.name.eq_ignore_ascii_case(name) {
+            return Some(group);
+        }
+    }
+    let of_domain = domain.and_then(|domain| domain_user(facts, domain, name));
+    let is_known =
+        |known: &Principal| known.name.eq_ignore_ascii_case(name) && is_meant(&known.domain.name);
+    let found = of_domain.or_else(|| known().find(is_known));
+    found.or_else(|| in_domain(facts, &DomainQuestion::name(domain?, name)))
+}
+
+/// Finds a domain user who has logged on.
+fn domain_user(facts: &Facts<'_>, domain: &str, name: &str) -> Option<Principal> {
+    let wanted = FoldedName::new(&format!(r"{domain}\{name}"));
+    let (sid, name) = facts.state.domain_users().find(|(_, known)| {
+        // Most names differ in length already.
+        known.len() == wanted.as_str().len() && FoldedName::new(known) == wanted
+    })?;
+    Some(of_domain_user(sid, name))
+}
+
+fn of_domain_user(sid: &Sid, full_name: &str) -> Principal {
+    let (domain, name) = full_name.split_once('\\').unwrap_or(("", full_name));
+    let mut domain = Domain { name: domain.to_owned(), sid: sid.clone() };
+    domain.sid.sub_authorities.pop();
+    Principal { sid: sid.clone(), used_for: SidUse::USER, name: name.to_owned(), domain }
+}
+
+/// The user's SID may be of another domain. The name of that domain is unknown, so that of the cluster is used.
+fn of_user(facts: &Facts<'_>, user: &UserRecord) -> Principal {
+    let sid = sid_of(facts.identity.cluster_id, user);
+    let mut domain = own_domain(facts);
+    domain.sid = Sid { sub_authorities: sid.sub_authorities.clone(), ..sid.clone() };
+    domain.sid.sub_authorities.pop();
+    Principal { sid, used_for: SidUse::USER, name: user.settings.name.clone(), domain }
+}
+
+/// The group's SID may be of another domain, like that of a user.
+fn of_group(facts: &Facts<'_>, group: &GroupRecord) -> Principal {
+    let sid = sid_of_group(facts.identity.cluster_id, group);
+    let own = own_domain(facts);
+    let domain = Domain { sid: sid.parent().unwrap_or(own.sid), name: own.name };
+    Principal { sid, used_for: SidUse::ALIAS, name: group.name.clone(), domain }
+}
+
+fn users_group(own: Domain) -> Principal {
+    principal(own, USERS_GROUP, SidUse::GROUP, "Domain Users")
+}
+
+fn known() -> impl Iterator<Item = Principal> {
+    KNOWN.iter().map(|(domain, authority, parts, last, used_for, name)| {
+        let domain = Domain { name: (*domain).to_owned(), sid: Sid::new(*authority, parts) };
+        principal(domain, *last, *used_for, name)
+    })
+}
+
+fn principal(domain: Domain, last: u32, used_for: SidUse, name: &str) -> Principal {
+    let mut sid = domain.sid.clone();
+    sid.sub_authorities.push(last);
+    Principal { sid, used_for, name: name.to_owned(), domain }
+}

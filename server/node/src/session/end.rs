@@ -1,0 +1,162 @@
+//! Ends sessions and tree connects: seals their opens, drains them, records the end in the log, and
+//! releases them.
+//!
+//! This order makes takeovers safe. No other node gets one of the opens before the log records
+//! their end, and the log records it only after their I/O has drained.
+
+use std::sync::Arc;
+
+use holdfast_cluster::command::{Command, EndHow, OpenRef};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_proto::types::{CompletionFilter, SessionId};
+use tracing::info;
+
+use super::{LocalOpen, Session};
+use crate::Node;
+use crate::limits;
+use crate::opens::teardown;
+use crate::request::submit::submit_until_decided;
+
+/// Ends a session of this node. Returns once the end is in the log, or once this incarnation has
+/// ended itself. The end goes on even if the caller stops waiting. Later callers wait for the first
+/// one.
+pub async fn end_session(node: &Arc<Node>, session: &Arc<Session>, how: EndHow) {
+    if session.begin_closing() {
+        tokio::spawn(carry_out(Arc::clone(node), Arc::clone(session), how));
+    }
+    session.wait_ended().await;
+}
+
+/// Ends a session that may be in the log although its logon has failed.
+pub async fn end_unserved_session(node: Arc<Node>, session: SessionId) {
+    decide(&node, Command::EndSession { session, how: EndHow::ConnectionLost }).await;
+}
+
+async fn carry_out(node: Arc<Node>, session: Arc<Session>, how: EndHow) {
+    let (node, session) = (&node, &session);
+    for connection in session.connections() {
+        connection.forget_session(session.id);
+    }
+    let opens = session.file_opens();
+    let lost = teardown::seal(node, &opens).await;
+    drain_arriving(node, session).await;
+    for some in lost.chunks(limits::CLOSES_PER_ENTRY_MAX) {
+        let opens = some.to_vec();
+        let told = decide(node, Command::CloseOpens { session: session.id, opens }).await;
+        finish(node, Vec::new(), told).await;
+    }
+    let told = decide(node, Command::EndSession { session: session.id, how }).await;
+    finish(node, opens, told).await;
+    session.clear();
+    node.sessions.remove(session.id);
+    session.ended.raise();
+    info!(session = %session.id, user = %session.user, ?how, "session ended");
+}
+
+/// Seals and drains opens that the log has given to the session but that are not in its table yet.
+/// The end of the session in the log releases them, too. An open that is granted later finds the
+/// session closing, and no operation uses it.
+async fn drain_arriving(node: &Node, session: &Session) {
+    let state = node.cluster.state();
+    let given = state.session_opens(session.id).filter_map(|open| state.open(open));
+    let given: Vec<OpenRef> = given.map(|open| open.open_ref()).collect();
+    given.iter().for_each(|open| node.gate.seal(*open));
+    if planted::is(PlantedBug::NoDrainAtRelease) {
+        return;
+    }
+    for open in given {
+        node.gate.drain_open(open).await;
+    }
+}
+
+/// Ends a tree connect and closes all its opens, even persistent ones ([MS-SMB2] 3.3.5.8). False if
+/// the tree connect is gone already.
+pub async fn end_tree(node: &Arc<Node>, session: &Arc<Session>, tree: u32) -> bool {
+    // The tree connect is removed first. A CREATE in progress then finds it gone and closes its own
+    // open, so that the list below is complete.
+    if session.remove_tree(tree).is_none() {
+        return false;
+    }
+    let opens = session.opens_of_tree(tree);
+    if opens.is_empty() {
+        session.forget_opens(tree);
+        return true;
+    }
+    teardown::seal(node, &opens).await;
+    for some in opens.chunks(limits::CLOSES_PER_ENTRY_MAX) {
+        let ids = some.iter().map(|open| open.open.open).collect();
+        let told = decide(node, Command::CloseOpens { session: session.id, opens: ids }).await;
+        finish(node, some.to_vec(), told).await;
+    }
+    session.forget_opens(tree);
+    true
+}
+
+/// Closes one open without a request of its client ([MS-SMB2] 3.3.4.17). If its CREATE was never
+/// answered, the session does not have the open in its table.
+pub async fn end_open(node: &Arc<Node>, session: Option<&Session>, open: OpenRef) {
+    let local = session.and_then(|session| session.file_open(open));
+    match &local {
+        // Data that may be lost is only logged: no request waits for the result.
+        Some(local) => drop(teardown::seal(node, std::slice::from_ref(local)).await),
+        None => {
+            node.gate.seal(open);
+            node.gate.drain_open(open).await;
+        }
+    }
+    if let Some(local) = &local {
+        node.watches.end(std::slice::from_ref(local)).await;
+    }
+    // Without the local open it is unknown what was written through it.
+    let unchanged = local.as_ref().is_some_and(|local| !local.descriptor.is_listed());
+    let changed =
+        local.as_ref().map_or(CompletionFilter::NONE, |local| local.descriptor.take_changed());
+    let told =
+        decide(node, Command::CloseOpen { open, abandoned: false, unchanged, changed }).await;
+    if let (Some(session), Some(local)) = (session, &local) {
+        session.remove_open(local.volatile);
+    }
+    let duties = match told {
+        Some(Outcome::Closed { duty }) => Vec::from_iter(duty),
+        // The end of the session, or a CLOSE, came first.
+        Some(_) | None => Vec::new(),
+    };
+    teardown::release(node, Vec::from_iter(local), &[], duties).await;
+}
+
+/// An end must not get lost because there is no leader.
+async fn decide(node: &Node, command: Command) -> Option<Outcome> {
+    submit_until_decided(node, command, "the end of an open").await
+}
+
+async fn finish(node: &Arc<Node>, opens: Vec<Arc<LocalOpen>>, told: Option<Outcome>) {
+    let (detached, duties) = match told {
+        Some(Outcome::Ended { detached, duties }) => (detached, duties),
+        // The state does not contain the session any more, so the command has changed nothing.
+        Some(_) | None => (Vec::new(), Vec::new()),
+    };
+    teardown::release(node, opens, &detached, duties).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_cluster::command::SubmitId;
+    use holdfast_cluster::encoding::encode_entry;
+    use holdfast_cluster::state::Entry;
+    use holdfast_proto::types::{Incarnation, NodeId, OpenId, SessionId};
+
+    use super::*;
+
+    #[test]
+    fn the_opens_that_one_entry_closes_fit_into_it() {
+        let opens = vec![OpenId(u64::MAX); limits::CLOSES_PER_ENTRY_MAX];
+        let incarnation = Incarnation(u64::MAX);
+        let entry = Entry {
+            elapsed_nanos: u64::MAX,
+            submit: SubmitId { node: NodeId(u64::MAX), incarnation, sequence: u64::MAX },
+            command: Command::CloseOpens { session: SessionId(u64::MAX), opens },
+        };
+        assert!(encode_entry(&entry).len() < 128 * 1024);
+    }
+}

@@ -1,0 +1,155 @@
+//! An open of a file or directory as this node serves it ([MS-SMB2] 3.3.1.10).
+//!
+//! The cluster's state, under [`LocalOpen::open`], contains all that decisions depend on. This
+//! module contains what is needed to serve the open: its descriptor, the granted access, and fields
+//! that requests change.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use holdfast_cluster::command::{Durability, OpenRef, Place};
+use holdfast_cluster::signal::Signal;
+use holdfast_cluster::state::State;
+use holdfast_proto::types::{
+    AccessMask, CreateGuid, CreateOptions, FileKey, LeaseKey, SessionId, ShareId,
+};
+use holdfast_vfs::unix_rights::security_of_share;
+use holdfast_vfs::{Entry, OpenAccess, VolumePath};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use super::{ChannelGauges, HeldTimes};
+use crate::opens::descriptors::Descriptor;
+
+/// One open of this node. CREATE adds it. CLOSE, or whatever else ends it, removes it.
+#[derive(Debug)]
+pub struct LocalOpen {
+    /// FileId.Volatile: a number from [`crate::Node::next_volatile`].
+    pub volatile: u64,
+    /// FileId.Persistent and the generation in which this node holds it.
+    pub open: OpenRef,
+    pub session: SessionId,
+    /// TreeId of the tree connect through which the file was opened.
+    pub tree: u32,
+    pub share: ShareId,
+    /// Paths that the client gets are relative to this directory: the share's own, now or in a
+    /// snapshot.
+    pub root: VolumePath,
+    pub file: FileKey,
+    /// Used only through [`crate::opens::descriptors`].
+    pub descriptor: Descriptor,
+    /// Only for a transient open: the file's entry at the moment of the open. Queries then need no call to the storage.
+    pub entry: Option<Entry>,
+    pub directory: bool,
+    /// GrantedAccess.
+    pub access: AccessMask,
+    /// CreateOptions, including those that the server forces.
+    pub create_options: CreateOptions,
+    pub durability: Durability,
+    pub create_guid: Option<CreateGuid>,
+    /// Key of the lease that the open belongs to.
+    pub lease_key: Option<LeaseKey>,
+    /// Every write is synced before it is answered, because of a continuously available share or
+    /// FILE_WRITE_THROUGH.
+    pub stable_writes: bool,
+    /// Open.ChannelSequence and the counts of outstanding requests.
+    pub gauges: Mutex<ChannelGauges>,
+    /// Fields that requests change. Never locked across an await.
+    pub state: Mutex<OpenState>,
+    /// Lets one QUERY_DIRECTORY run at a time.
+    pub listing: Semaphore,
+    /// Lets one change run at a time while the open has times to keep.
+    pub timing: Semaphore,
+    /// Result of the sync after the open was sealed: true if all its writes are stable.
+    pub last_sync: tokio::sync::OnceCell<bool>,
+    /// A request has named the open: its client has received the response to the CREATE.
+    pub used: AtomicBool,
+    /// Raised when the response that gave the open out was queued. Breaks of its lease are sent
+    /// after that.
+    pub answered: Signal,
+}
+
+impl LocalOpen {
+    /// Access that the open's descriptor needs.
+    pub fn descriptor_access(&self) -> OpenAccess {
+        if self.directory {
+            return OpenAccess::METADATA;
+        }
+        let write = self.access.intersects(AccessMask::WRITE_DATA | AccessMask::APPEND_DATA);
+        let read = write || self.access.intersects(AccessMask::READ_DATA | AccessMask::EXECUTE);
+        OpenAccess { read, write }
+    }
+
+    /// The security descriptor that applies to the file. `found` is the one in the storage.
+    pub fn security(&self, found: Option<Bytes>) -> Option<Bytes> {
+        match self.state.lock().place.path == self.root.as_str() {
+            true => security_of_share(found),
+            false => found,
+        }
+    }
+
+    /// Updates the open's place if a directory above it was renamed while it was open.
+    pub fn follow_directory_renames(&self, state: &State) {
+        let Some(record) = state.open_at(self.open) else { return };
+        if record.former_path.is_none() {
+            return;
+        }
+        let place = &mut self.state.lock().place;
+        let has_same_name =
+            place.parent == record.place.parent && place.name() == record.place.name();
+        if has_same_name && *place != record.place {
+            *place = record.place.clone();
+        }
+    }
+
+    /// Records that a request has named the open.
+    pub fn note_use(&self) {
+        self.used.store(true, Ordering::Relaxed);
+    }
+
+    /// True once a request has named the open.
+    pub fn is_used(&self) -> bool {
+        self.used.load(Ordering::Relaxed)
+    }
+}
+
+/// Fields of an open that requests change.
+#[derive(Clone, Debug, Default)]
+pub struct OpenState {
+    /// Place of the file, which a rename changes.
+    pub place: Place,
+    /// FilePositionInformation.
+    pub position: u64,
+    /// The bits of FileModeInformation that a client can change.
+    pub mode: u32,
+    /// Times that changes through the open leave alone.
+    pub held_times: HeldTimes,
+    /// Number of extended attributes that the client has read. Open.CurrentEaIndex, which begins
+    /// with 1, is one more.
+    pub attributes_told: usize,
+    /// The directory listing in progress.
+    pub search: Option<SearchState>,
+}
+
+/// Open.EnumerationLocation and Open.EnumerationSearchPattern. A listing resumes by name, so that
+/// another node can continue it.
+#[derive(Clone, Debug, Default)]
+pub struct SearchState {
+    pub pattern: String,
+    /// The last name that was sent to the client.
+    pub last_name: Option<String>,
+    /// No name follows the last one.
+    pub end: bool,
+}
+
+impl SearchState {
+    /// A listing that continues after a name, maybe one that another node has sent. Without a name
+    /// it starts at the beginning.
+    pub fn resumed(pattern: &str, last_name: &str) -> SearchState {
+        SearchState {
+            pattern: pattern.to_owned(),
+            last_name: Some(last_name.to_owned()).filter(|name| !name.is_empty()),
+            ..SearchState::default()
+        }
+    }
+}

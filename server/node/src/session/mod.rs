@@ -1,0 +1,427 @@
+//! Sessions, tree connects and opens as this node serves them ([MS-SMB2] 3.3.1.8 to 3.3.1.10).
+//!
+//! They last as long as the client's connections. What clients are promised beyond that is in the
+//! cluster's state. Invariant: a [`Session`] exists only after a logon succeeded and its `LogOn` is
+//! in the log.
+
+mod channel_sequence;
+mod client_signing;
+mod end;
+mod held_times;
+mod local_open;
+mod logon_state;
+mod memberships;
+mod new_names;
+mod table;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_cluster::command::OpenRef;
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::signal::Signal;
+use holdfast_cluster::state::State;
+use holdfast_proto::types::{ClientGuid, SessionId, Sid, VolumeId};
+use parking_lot::Mutex;
+
+pub use channel_sequence::{ChannelGauges, Counted};
+pub use client_signing::ClientSigning;
+pub use end::end_open;
+pub use end::{end_session, end_tree, end_unserved_session};
+pub use held_times::HeldTimes;
+pub use local_open::{LocalOpen, OpenState, SearchState};
+use logon_state::LogonState;
+use memberships::{MembershipHistory, Memberships};
+pub use new_names::{Asked, NewNames};
+pub use table::SessionTable;
+pub use tree::{Tree, TreeConnect, audit_of, maximal_access};
+
+use crate::Node;
+use crate::access::Token;
+use crate::connection::Connection;
+use crate::framing::SessionSecurity;
+use crate::limits;
+use crate::rpc::PipeOpen;
+
+/// An entry of Session.OpenTable.
+#[derive(Clone, Debug)]
+pub enum SessionOpen {
+    /// A file or directory.
+    File(Arc<LocalOpen>),
+    /// A named pipe of IPC$.
+    Pipe(Arc<PipeOpen>),
+}
+
+/// A table of the session is full, or the session is ending.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the session's table is full, or the session is ending")]
+pub struct NoRoom;
+
+/// Where the user of a session is registered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Account {
+    /// A user of the cluster. The relative id differs if the user is removed and added again under
+    /// the same name.
+    Cluster { rid: u32 },
+    /// A user of the domain, who is identified by the SID alone.
+    Domain,
+}
+
+/// The user who has logged on.
+#[derive(Clone, Debug)]
+pub struct LoggedOnUser {
+    /// Name as the cluster's settings spell it, or name of a domain user with the domain.
+    pub name: String,
+    pub account: Account,
+    pub sid: Sid,
+    pub groups: Vec<Sid>,
+    /// Groups to which only entries apply that deny rights.
+    pub deny_only: Vec<Sid>,
+    /// Primary group of a domain user.
+    pub primary_group: Option<Sid>,
+    /// When the logon expires, by the boot clock. Only tickets expire.
+    pub expires: Option<Duration>,
+}
+
+impl LoggedOnUser {
+    /// The SID, if the user belongs to the domain.
+    pub fn domain_sid(&self) -> Option<&Sid> {
+        (self.account == Account::Domain).then_some(&self.sid)
+    }
+}
+
+/// A session of this node.
+#[derive(Debug)]
+pub struct Session {
+    pub id: SessionId,
+    /// Name of the user, as in [`LoggedOnUser`].
+    pub user: String,
+    /// The user's SID, from which Open.DurableOwner is made.
+    pub sid: Sid,
+    /// Groups of the user that the cluster's settings or the ticket name.
+    memberships: MembershipHistory,
+    /// ClientGuid of the connection on which the session was created.
+    pub client_guid: ClientGuid,
+    /// Keys, and whether encryption is required. Each channel but the first signs with a key of its
+    /// own.
+    pub security: Arc<SessionSecurity>,
+    /// Whether requests have to come signed.
+    pub signing: ClientSigning,
+    standing: Mutex<LogonState>,
+    tables: Mutex<Tables>,
+    next_tree: AtomicU32,
+    /// Names that renames in progress are about to give.
+    pub new_names: NewNames,
+    /// The client has sent Apple's create context AAPL, on any channel.
+    negotiated_aapl: AtomicBool,
+    ended: Signal,
+}
+
+#[derive(Debug, Default)]
+struct Tables {
+    /// The session is ending: no entry is added any more.
+    closing: bool,
+    /// Session.ChannelList: the session's connections, oldest first.
+    channels: Vec<Weak<Connection>>,
+    trees: BTreeMap<u32, TreeConnect>,
+    opens: BTreeMap<u64, SessionOpen>,
+    /// Volatile ids of the opens of files.
+    files: BTreeMap<OpenRef, u64>,
+}
+
+impl Session {
+    /// A session whose logon is in the log.
+    pub fn new(
+        id: SessionId,
+        user: LoggedOnUser,
+        now: Duration,
+        security: Arc<SessionSecurity>,
+        connection: &Arc<Connection>,
+    ) -> Session {
+        let LoggedOnUser { name, account, sid, groups, deny_only, primary_group, expires } = user;
+        Session {
+            id,
+            user: name,
+            sid,
+            memberships: MembershipHistory::new(Memberships { groups, deny_only, primary_group }),
+            client_guid: connection.client_guid(),
+            security,
+            signing: ClientSigning::default(),
+            standing: Mutex::new(LogonState::new(account, expires, now)),
+            tables: Mutex::new(Tables {
+                channels: vec![Arc::downgrade(connection)],
+                ..Tables::default()
+            }),
+            next_tree: AtomicU32::new(1),
+            new_names: NewNames::default(),
+            negotiated_aapl: AtomicBool::new(false),
+            ended: Signal::new(),
+        }
+    }
+
+    /// Records that the client has sent the create context AAPL. macOS does so once for a session.
+    pub fn note_aapl(&self) {
+        self.negotiated_aapl.store(true, Ordering::Relaxed);
+    }
+
+    /// True if the client has identified itself as macOS by the create context AAPL.
+    pub fn has_negotiated_aapl(&self) -> bool {
+        self.negotiated_aapl.load(Ordering::Relaxed)
+    }
+
+    /// True if Session.State is Expired: the user has to authenticate again.
+    pub fn is_expired(&self, node: &Node) -> bool {
+        self.standing.lock().is_expired(&self.user, node.clock.boot(), || node.cluster.state())
+    }
+
+    /// True if the user was removed or disabled.
+    pub fn is_refused(&self, state: &State) -> bool {
+        self.standing.lock().is_refused(&self.user, state)
+    }
+
+    /// True after an anonymous reauthentication: nothing new may begin.
+    pub fn is_nobody(&self) -> bool {
+        self.standing.lock().nobody
+    }
+
+    /// Records whether a reauthentication was anonymous.
+    pub fn set_nobody(&self, nobody: bool) {
+        self.standing.lock().nobody = nobody;
+    }
+
+    /// True if the session belongs to this user, and not to another one of the same name. A user of
+    /// the domain may have been renamed.
+    pub fn is_of(&self, user: &LoggedOnUser) -> bool {
+        let same = match user.account {
+            Account::Cluster { .. } => self.user == user.name,
+            Account::Domain => self.sid == user.sid,
+        };
+        same && self.standing.lock().account() == user.account
+    }
+
+    /// Records that the user has authenticated again. New requests are judged by the groups of this authentication.
+    /// Opens keep the access that they were granted. Fails if the groups have changed too often.
+    pub fn renew(&self, user: LoggedOnUser) -> Result<(), NoRoom> {
+        let LoggedOnUser { groups, deny_only, primary_group, expires, .. } = user;
+        let mut standing = self.standing.lock();
+        self.memberships.replace(Memberships { groups, deny_only, primary_group })?;
+        standing.renew(expires);
+        Ok(())
+    }
+
+    /// The oldest open connection of the session; none once all are closed.
+    pub fn connection(&self) -> Option<Arc<Connection>> {
+        self.connections().into_iter().next()
+    }
+
+    /// Every connection of the session that is open, oldest first.
+    pub fn connections(&self) -> Vec<Arc<Connection>> {
+        let tables = self.tables.lock();
+        let open = tables.channels.iter().filter_map(Weak::upgrade);
+        open.filter(|connection| !connection.is_closed()).collect()
+    }
+
+    /// Binds another connection to the session ([MS-SMB2] 3.3.5.5.3).
+    pub fn add_channel(&self, connection: &Arc<Connection>) -> Result<(), NoRoom> {
+        let mut tables = self.tables.lock();
+        tables.channels.retain(|channel| channel.strong_count() > 0);
+        if tables.closing || tables.channels.len() >= limits::CHANNELS_PER_SESSION_MAX {
+            return Err(NoRoom);
+        }
+        tables.channels.push(Arc::downgrade(connection));
+        Ok(())
+    }
+
+    /// Removes a connection that was closed ([MS-SMB2] 3.3.7.1). True if it was the last one.
+    #[must_use]
+    pub fn remove_channel(&self, connection: &Connection) -> bool {
+        let mut tables = self.tables.lock();
+        let other = |channel: &Weak<Connection>| {
+            channel.upgrade().is_some_and(|channel| channel.id != connection.id)
+        };
+        tables.channels.retain(other);
+        tables.channels.is_empty()
+    }
+
+    /// The user and groups that the session acts for.
+    pub fn token(&self) -> Token<'_> {
+        let Memberships { groups, deny_only, primary_group } = self.memberships.current();
+        Token { user: &self.sid, groups, deny_only, primary_group: primary_group.as_ref() }
+    }
+
+    /// True once the session has begun to end: nothing is added to it any more.
+    pub fn is_closing(&self) -> bool {
+        self.tables.lock().closing
+    }
+
+    /// Returns once the session's end is in the log.
+    pub async fn wait_ended(&self) {
+        self.ended.wait().await;
+    }
+
+    /// The tree connect of that id.
+    pub fn tree(&self, id: u32) -> Option<TreeConnect> {
+        self.tables.lock().trees.get(&id).cloned()
+    }
+
+    /// Returns a tree connect with the rights that its share grants now. They are evaluated again only after somebody
+    /// has changed who may use a share, or a reauthentication has changed the user's groups.
+    pub fn with_current_access(&self, tree: Arc<Tree>, state: &State) -> Arc<Tree> {
+        let access_changed = state.access_changed();
+        if tree.access_changed == access_changed && !self.memberships.has_changed() {
+            return tree;
+        }
+        let Some(share) = state.share(tree.share) else { return tree };
+        let maximal_access = maximal_access(&tree.settings, &share.access, self.token());
+        if tree.access_changed == access_changed && tree.maximal_access == maximal_access {
+            return tree;
+        }
+        let audit = audit_of(state, share);
+        let current =
+            Arc::new(Tree { maximal_access, access_changed, audit, ..Tree::clone(&tree) });
+        if let Some(known) = self.tables.lock().trees.get_mut(&tree.id) {
+            *known = TreeConnect::Disk(Arc::clone(&current));
+        }
+        current
+    }
+
+    /// Adds a tree connect; `make` is given its id.
+    pub fn insert_tree(
+        &self,
+        make: impl FnOnce(u32) -> TreeConnect,
+    ) -> Result<TreeConnect, NoRoom> {
+        let mut tables = self.tables.lock();
+        if tables.closing || tables.trees.len() >= limits::TREES_PER_SESSION_MAX {
+            return Err(NoRoom);
+        }
+        let id = loop {
+            let id = self.next_tree.fetch_add(1, Ordering::Relaxed);
+            // 0 and all ones are reserved.
+            if id != 0 && id != u32::MAX && !tables.trees.contains_key(&id) {
+                break id;
+            }
+        };
+        let tree = make(id);
+        tables.trees.insert(id, tree.clone());
+        Ok(tree)
+    }
+
+    /// Removes a tree connect and returns it.
+    pub fn remove_tree(&self, id: u32) -> Option<TreeConnect> {
+        self.tables.lock().trees.remove(&id)
+    }
+
+    /// True if a tree connect leads to a share on the volume.
+    pub fn uses_volume(&self, volume: VolumeId) -> bool {
+        let is_on_it = |tree: &TreeConnect| matches!(tree, TreeConnect::Disk(tree) if tree.settings.volume == volume);
+        self.tables.lock().trees.values().any(is_on_it)
+    }
+
+    /// Number of tree connects.
+    pub fn tree_count(&self) -> usize {
+        self.tables.lock().trees.len()
+    }
+
+    /// Adds an open under its volatile id. Refused if a table is full, or if the session or the
+    /// tree connect is ending. The caller then has to close the open.
+    pub fn insert_open(&self, volatile: u64, tree: u32, open: SessionOpen) -> Result<(), NoRoom> {
+        let mut tables = self.tables.lock();
+        let pipe = |open: &SessionOpen| matches!(open, SessionOpen::Pipe(_));
+        let room = tables.opens.len() < limits::OPENS_PER_SESSION_MAX
+            && (!pipe(&open)
+                || tables.opens.values().filter(|open| pipe(open)).count()
+                    < limits::PIPES_PER_SESSION_MAX);
+        if tables.closing || !room || !tables.trees.contains_key(&tree) {
+            return Err(NoRoom);
+        }
+        if let SessionOpen::File(file) = &open {
+            tables.files.insert(file.open, volatile);
+        }
+        tables.opens.insert(volatile, open);
+        Ok(())
+    }
+
+    /// The open of that volatile id.
+    pub fn open(&self, volatile: u64) -> Option<SessionOpen> {
+        self.tables.lock().opens.get(&volatile).cloned()
+    }
+
+    /// Removes an open and returns it, for a CLOSE or another end.
+    pub fn remove_open(&self, volatile: u64) -> Option<SessionOpen> {
+        let mut tables = self.tables.lock();
+        let open = tables.opens.remove(&volatile)?;
+        if let SessionOpen::File(file) = &open {
+            tables.files.remove(&file.open);
+        }
+        Some(open)
+    }
+
+    /// The session's opens of files.
+    pub fn file_opens(&self) -> Vec<Arc<LocalOpen>> {
+        files(self.tables.lock().opens.values())
+    }
+
+    /// The open of a file with this id in the cluster's state.
+    pub fn file_open(&self, open: OpenRef) -> Option<Arc<LocalOpen>> {
+        let tables = self.tables.lock();
+        match tables.opens.get(tables.files.get(&open)?)? {
+            SessionOpen::File(file) => Some(Arc::clone(file)),
+            SessionOpen::Pipe(_) => None,
+        }
+    }
+
+    /// True once the response that gave `open` out was queued on a connection of this session.
+    pub fn has_answered(&self, open: OpenRef) -> bool {
+        let answered = self.file_open(open).map(|local| local.answered.is_raised());
+        answered.unwrap_or(planted::is(PlantedBug::LeaseBreaksBeforeGrant))
+    }
+
+    /// Stops additions to the tables. True for the first caller.
+    fn begin_closing(&self) -> bool {
+        !std::mem::replace(&mut self.tables.lock().closing, true)
+    }
+
+    /// The opens of files of one tree connect.
+    fn opens_of_tree(&self, tree: u32) -> Vec<Arc<LocalOpen>> {
+        let mut opens = files(self.tables.lock().opens.values());
+        opens.retain(|open| open.tree == tree);
+        opens
+    }
+
+    /// Removes every open of a tree connect that was removed before.
+    fn forget_opens(&self, tree: u32) {
+        let Tables { opens, files, .. } = &mut *self.tables.lock();
+        opens.retain(|_, open| open.tree() != tree);
+        files.retain(|_, volatile| opens.contains_key(volatile));
+    }
+
+    /// Removes every open and every tree connect.
+    fn clear(&self) {
+        let mut tables = self.tables.lock();
+        tables.trees.clear();
+        tables.opens.clear();
+        tables.files.clear();
+    }
+}
+
+impl SessionOpen {
+    /// TreeId of the tree connect through which it was opened.
+    pub fn tree(&self) -> u32 {
+        match self {
+            SessionOpen::File(open) => open.tree,
+            SessionOpen::Pipe(pipe) => pipe.tree,
+        }
+    }
+}
+
+fn files<'a>(opens: impl Iterator<Item = &'a SessionOpen>) -> Vec<Arc<LocalOpen>> {
+    opens
+        .filter_map(|open| match open {
+            SessionOpen::File(open) => Some(open.clone()),
+            SessionOpen::Pipe(_) => None,
+        })
+        .collect()
+}

@@ -1,0 +1,335 @@
+//! Tests each volume against another host when this node joins, and withholds it from clients while the cluster does not
+//! let this node serve it ([`State::may_serve_volume`]).
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::{join, join_all};
+use holdfast_cluster::command::{CoherenceResult, Command};
+use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::state::{NodeRecord, NodeStatus, State};
+use holdfast_cluster::version;
+use holdfast_proto::types::{NodeId, VolumeId};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
+
+use crate::Node;
+use crate::doctor::coherence::{self, Fitness, Scope};
+
+/// How often the replicated state is compared with what this node serves.
+const POLL_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 50 });
+/// Pause after a test or a submit that had no result.
+const RETRY_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 3_000 });
+/// Pause after a failed test. An administrator may change the storage's settings at any time.
+const RETEST_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 30_000 });
+
+/// Withholds the volumes that this node may not serve yet, and starts the task that tests all volumes.
+pub fn start(node: &Arc<Node>) -> JoinHandle<()> {
+    start_with(node, Arc::new(PairExamination))
+}
+
+fn start_with(node: &Arc<Node>, test: Arc<dyn CoherenceTest>) -> JoinHandle<()> {
+    let mut tasks = Vec::new();
+    for volume in node.volumes.keys().copied() {
+        let keeper = VolumeKeeper {
+            node: Arc::clone(node),
+            volume,
+            test: Arc::clone(&test),
+            last_result: Mutex::default(),
+        };
+        keeper.enforce();
+        tasks.push(async move {
+            join(keeper.keep_enforcing(), keeper.keep_testing()).await;
+        });
+    }
+    tokio::spawn(async move {
+        join_all(tasks).await;
+    })
+}
+
+/// The result of one test with one partner.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum TestResult {
+    Passed,
+    /// The remedy, and what was wrong.
+    Failed(String),
+    /// Why the test could not be completed. This says nothing about the storage.
+    Incomplete(String),
+}
+
+/// The test between this node and one on another host.
+#[async_trait]
+trait CoherenceTest: Send + Sync {
+    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> TestResult;
+}
+
+struct PairExamination;
+
+#[async_trait]
+impl CoherenceTest for PairExamination {
+    async fn run(&self, node: &Node, volume: VolumeId, partner: NodeId) -> TestResult {
+        let examination = match coherence::examine(node, volume, Scope::Partner(partner)).await {
+            Ok(examination) => examination,
+            Err(why) => return TestResult::Incomplete(why),
+        };
+        match coherence::fitness(&examination) {
+            Fitness::Fit => TestResult::Passed,
+            Fitness::Unfit(why) => {
+                // The remedy comes first, because the status shortens long reasons.
+                TestResult::Failed(format!("{}. Cause: {why}", coherence::remedy(&examination)))
+            }
+            Fitness::Unknown => {
+                let why = coherence::obstacle(&examination).unwrap_or("a node did not take part");
+                TestResult::Incomplete(why.to_owned())
+            }
+        }
+    }
+}
+
+/// Tests and withholds one volume.
+struct VolumeKeeper {
+    node: Arc<Node>,
+    volume: VolumeId,
+    test: Arc<dyn CoherenceTest>,
+    /// The newest result of this incarnation that counts. An incomplete test does not replace a complete one.
+    last_result: Mutex<Option<TestResult>>,
+}
+
+impl VolumeKeeper {
+    fn own_id(&self) -> NodeId {
+        self.node.cluster.life().node
+    }
+
+    /// True if the log records that this node has passed, in this incarnation or an earlier one.
+    fn is_recorded_as_passed(&self, state: &State) -> bool {
+        state.coherence_record(self.volume, self.own_id()).is_some_and(|record| record.passed)
+    }
+
+    async fn keep_enforcing(&self) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            self.enforce();
+        }
+    }
+
+    fn enforce(&self) {
+        let state = self.node.cluster.state();
+        let last_result = self.last_result.lock().clone();
+        // A success is unrecorded while a new cluster waits for its last founder.
+        let may_serve = state.may_serve_volume(self.volume, self.own_id())
+            || last_result == Some(TestResult::Passed);
+        let refusal = (!may_serve).then(|| describe_refusal(last_result.as_ref()));
+        self.node.storage.withhold(self.volume, refusal);
+        let warning = match last_result {
+            Some(TestResult::Failed(why)) if may_serve => Some(why),
+            _ => None,
+        };
+        self.node.coherence.set_failure(self.volume, warning);
+    }
+
+    async fn keep_testing(&self) {
+        let mut schedule = Schedule::new(self, &self.node.cluster.state());
+        // The partner of a success that the log could not record yet.
+        let mut unrecorded_partner = None;
+        loop {
+            let state = self.node.cluster.state();
+            let can_record = state.version() >= version::COHERENCE;
+            schedule.follow(self, &state);
+            if can_record && state.coherence_record(self.volume, self.own_id()).is_none() {
+                self.report_volume().await;
+            } else if let Some(partner) = unrecorded_partner.filter(|_| can_record) {
+                if !self.record_late(partner).await {
+                    schedule.due = Some(Instant::now());
+                }
+                unrecorded_partner = None;
+            } else if schedule.due.is_some_and(|due| due <= Instant::now())
+                && let Some((partner, result)) = self.test_twice_if_surprising(&mut schedule).await
+            {
+                let result = self.record(partner, result, can_record).await;
+                let is_unrecorded = result == TestResult::Passed && !can_record;
+                unrecorded_partner = is_unrecorded.then_some(partner);
+                schedule.due = next_test(&result);
+                self.accept(partner, result);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The live nodes on other hosts that serve the volume and know the test.
+    fn partners(&self, state: &State) -> Vec<NodeId> {
+        let Some(own) = state.node(self.own_id()) else { return Vec::new() };
+        let can_record = state.version() >= version::COHERENCE;
+        if !can_record && state.is_exempt_from_coherence(self.volume) {
+            // A rolling update is in progress.
+            return Vec::new();
+        }
+        let is_partner = |(id, record): &(NodeId, &NodeRecord)| {
+            record.status == NodeStatus::Live
+                && record.identity.boot_id != own.identity.boot_id
+                && (!can_record || state.coherence_record(self.volume, *id).is_some())
+                && state.may_serve_volume(self.volume, *id)
+        };
+        state.nodes().filter(is_partner).map(|(id, _)| id).collect()
+    }
+
+    /// Runs the test; none if there is no partner. A result that reverses the previous one counts only if a second test
+    /// confirms it, with another partner if there is one: a cache can be missed by chance, and a mistake can be the
+    /// partner's.
+    async fn test_twice_if_surprising(
+        &self,
+        schedule: &mut Schedule,
+    ) -> Option<(NodeId, TestResult)> {
+        let (partner, result) = self.test_once(schedule).await?;
+        let has_failed = matches!(*self.last_result.lock(), Some(TestResult::Failed(_)));
+        let is_surprising = match result {
+            TestResult::Passed => has_failed,
+            TestResult::Failed(_) => self.is_recorded_as_passed(&self.node.cluster.state()),
+            TestResult::Incomplete(_) => false,
+        };
+        if !is_surprising {
+            return Some((partner, result));
+        }
+        info!(volume = self.volume.0, %partner, ?result, "repeating the coherence test");
+        self.test_once(schedule).await
+    }
+
+    async fn test_once(&self, schedule: &mut Schedule) -> Option<(NodeId, TestResult)> {
+        let partners = self.partners(&self.node.cluster.state());
+        let partner = *partners.get(schedule.tests_begun.checked_rem(partners.len())?)?;
+        schedule.tests_begun += 1;
+        Some((partner, self.test.run(&self.node, self.volume, partner).await))
+    }
+
+    async fn submit(&self, result: Option<CoherenceResult>) -> Result<(), String> {
+        let command = Command::RecordCoherence { volume: self.volume, result };
+        match self.node.cluster.submit(command).await {
+            Ok(Outcome::Done) => Ok(()),
+            Ok(Outcome::Refused(Refusal::NotFound)) => {
+                Err("the other node has stopped serving the volume".to_owned())
+            }
+            Ok(outcome) => Err(format!("the cluster did not record it: {outcome:?}")),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    async fn report_volume(&self) {
+        if let Err(why) = self.submit(None).await {
+            warn!(volume = self.volume.0, why, "cannot record that this node has the volume");
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Writes a result to the log if that is possible and changes something. One that the log refuses does not count.
+    async fn record(&self, partner: NodeId, result: TestResult, can_record: bool) -> TestResult {
+        let passed = result == TestResult::Passed;
+        let was_passed = self.is_recorded_as_passed(&self.node.cluster.state());
+        if !can_record || matches!(result, TestResult::Incomplete(_)) || passed == was_passed {
+            return result;
+        }
+        match self.submit(Some(CoherenceResult { partner, passed })).await {
+            Ok(()) => result,
+            Err(why) => TestResult::Incomplete(why),
+        }
+    }
+
+    /// Records a success from before the log could do so. If that fails, the success is void.
+    async fn record_late(&self, partner: NodeId) -> bool {
+        // The partner reports its volume at the same moment as this node.
+        sleep(RETRY_INTERVAL).await;
+        let is_recorded =
+            self.record(partner, TestResult::Passed, true).await == TestResult::Passed;
+        if !is_recorded {
+            *self.last_result.lock() = None;
+        }
+        is_recorded
+    }
+
+    /// Keeps a result for [`VolumeKeeper::enforce`], and logs it if it is new.
+    fn accept(&self, partner: NodeId, result: TestResult) {
+        let volume = self.volume.0;
+        let mut last_result = self.last_result.lock();
+        if last_result.as_ref() == Some(&result) {
+            return;
+        }
+        match &result {
+            TestResult::Passed => info!(volume, %partner, "the coherence test has passed"),
+            TestResult::Failed(why) => {
+                error!(volume, %partner, "the coherence test has failed: {why}")
+            }
+            TestResult::Incomplete(why) => {
+                info!(volume, %partner, why, "the coherence test was not completed");
+                if matches!(*last_result, Some(TestResult::Passed | TestResult::Failed(_))) {
+                    return;
+                }
+            }
+        }
+        *last_result = Some(result);
+    }
+}
+
+/// When the next test of a volume runs, and with whom.
+struct Schedule {
+    /// None: only if something changes.
+    due: Option<Instant>,
+    /// Selects the partners in turn.
+    tests_begun: usize,
+    /// What the log recorded at the last look.
+    was_passed: bool,
+    was_unfit: bool,
+}
+
+impl Schedule {
+    fn new(keeper: &VolumeKeeper, state: &State) -> Schedule {
+        Schedule {
+            due: Some(Instant::now()),
+            tests_begun: 0,
+            was_passed: keeper.is_recorded_as_passed(state),
+            was_unfit: state.unfit_volume(keeper.volume).is_some(),
+        }
+    }
+
+    /// Takes over the results of other nodes' tests.
+    fn follow(&mut self, keeper: &VolumeKeeper, state: &State) {
+        let is_passed = keeper.is_recorded_as_passed(state);
+        if is_passed && !self.was_passed {
+            // This node may have been the partner.
+            *keeper.last_result.lock() = Some(TestResult::Passed);
+            self.due = None;
+        }
+        let is_unfit = state.unfit_volume(keeper.volume).is_some();
+        if is_unfit != self.was_unfit {
+            // "holdfast doctor" has come to another verdict.
+            self.due = Some(Instant::now());
+        }
+        self.was_passed = is_passed;
+        self.was_unfit = is_unfit;
+    }
+}
+
+fn next_test(after: &TestResult) -> Option<Instant> {
+    match after {
+        TestResult::Passed => None,
+        TestResult::Failed(_) => Some(Instant::now() + RETEST_INTERVAL),
+        TestResult::Incomplete(_) => Some(Instant::now() + RETRY_INTERVAL),
+    }
+}
+
+fn describe_refusal(last_result: Option<&TestResult>) -> String {
+    match last_result {
+        Some(TestResult::Failed(why)) => {
+            format!("another host serves it, and the coherence test has failed: {why}")
+        }
+        Some(TestResult::Incomplete(why)) => {
+            format!("the coherence test with another host is being repeated: {why}")
+        }
+        Some(TestResult::Passed) | None => {
+            "the coherence test with another host has not finished yet".to_owned()
+        }
+    }
+}

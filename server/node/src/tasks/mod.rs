@@ -1,0 +1,9 @@
+//! Background work of a node: effects of log entries, answers to other nodes, floating addresses, probes of the storage and repair.
+
+pub mod coherence_keeper;
+#[cfg(not(madsim))]
+pub mod domain_keeper;
+pub mod effects;
+pub mod peer_responder;
+pub mod reconciler;
+pub mod storage_monitor;

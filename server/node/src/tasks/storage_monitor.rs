@@ -1,0 +1,204 @@
+//! Probes this node's volumes, records their health in the log, and compares it with that of the other nodes.
+//!
+//! A probe that only reads may be answered from a cache. As soon as anything is slow, here or on another node, probes
+//! therefore write. A node that reports no outage while another one does has thus shown that it reaches the storage.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join_all, join3};
+use holdfast_cluster::command::{Command, NodeLife, VolumeTrouble};
+use holdfast_cluster::shared_ticks;
+use holdfast_cluster::state::{NodeRecord, NodeStatus, State};
+use holdfast_cluster::{sometimes, version};
+use holdfast_proto::types::VolumeId;
+use holdfast_vfs::{ProbeDepth, Vfs, VfsError};
+use tokio::time::timeout;
+use tracing::{debug, error, info, warn};
+
+use crate::{Node, storage_health};
+
+/// Pause between two probes of a volume.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The least pause between two probes, however often they are requested.
+const PROBE_PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Pause between two comparisons with the replicated state.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs as long as the process.
+pub async fn run(node: Arc<Node>) {
+    let probes = join_all(node.volumes.iter().map(|(id, volume)| watch(&node, *id, &**volume)));
+    let reviews = async {
+        let mut comparison = Comparison::default();
+        loop {
+            shared_ticks::sleep(REVIEW_INTERVAL).await;
+            comparison.review(&node);
+        }
+    };
+    let reports = async {
+        loop {
+            shared_ticks::sleep(REVIEW_INTERVAL).await;
+            report(&node).await;
+        }
+    };
+    join3(probes, reviews, reports).await;
+}
+
+/// Probes a volume until its mount is dead, or this life has ended.
+async fn watch(node: &Node, id: VolumeId, volume: &dyn Vfs) {
+    let mut depth = ProbeDepth::Write;
+    while node.gate.wait_to_speak().await.is_ok() && !node.storage.is_lost(id) {
+        let answered = probe(node, volume, depth).await;
+        tokio::time::sleep(PROBE_PAUSE_MIN).await;
+        let is_requested = timeout(PROBE_INTERVAL, node.storage.probe_requested()).await.is_ok();
+        let is_in_doubt = !answered
+            || is_requested
+            || storage_health::has_waited_for(node, storage_health::SLOW)
+            || node.cluster.state().nodes().any(|(_, it)| !it.has_ended() && it.has_outage_of(id));
+        depth = if is_in_doubt { ProbeDepth::Write } else { ProbeDepth::Read };
+    }
+}
+
+/// Probes a volume once, and records the result. True if the storage has answered.
+pub async fn probe(node: &Node, volume: &dyn Vfs, depth: ProbeDepth) -> bool {
+    let id = volume.volume();
+    node.storage.record_probe_started(id, node.clock.boot());
+    let result = volume.probe(node.issuer(), depth).await;
+    match &result {
+        Ok(()) => node.storage.record_probe_answered(id, node.clock.boot()),
+        Err(VfsError::Unavailable) => {}
+        Err(VfsError::Fenced) => node.storage_refuses(),
+        Err(error) => {
+            sometimes!("mount_is_found_dead");
+            error!(volume = id.0, %error, "the mount of a volume is dead: mount it again");
+            node.storage.record_lost(id, error.to_string());
+        }
+    }
+    result.is_ok()
+}
+
+/// Submits this node's troubles if the log has others. A report whose outcome is unknown is corrected by a later one.
+pub async fn report(node: &Node) {
+    let troubles = node.storage.troubles(node.clock.boot());
+    let life = node.cluster.life();
+    let state = node.cluster.state();
+    let is_news = state.version() >= version::VOLUME_HEALTH
+        && state.counts(life)
+        && state.node(life.node).is_some_and(|record| record.volume_troubles != troubles);
+    drop(state);
+    if is_news {
+        let outcome = node.cluster.submit(Command::ReportVolumes { troubles }).await;
+        debug!(?outcome, "reported the health of this node's volumes");
+    }
+}
+
+/// Since when this node and each other one have differed in the health of their storage, without interruption.
+#[derive(Default)]
+pub struct Comparison {
+    /// Nodes that reach the storage that this one does not.
+    healthier_since: BTreeMap<NodeLife, Duration>,
+    /// Nodes that do not reach storage that this one does.
+    sicker_since: BTreeMap<NodeLife, Duration>,
+    logged: Vec<VolumeTrouble>,
+}
+
+impl Comparison {
+    /// Compares once, and draws the consequences.
+    pub fn review(&mut self, node: &Node) {
+        let now = node.clock.boot();
+        let timers = node.storage.timers();
+        let troubles = node.storage.troubles(now);
+        self.log_changes(&troubles);
+        disconnect_clients_of_unserved_volumes(node, &troubles);
+
+        let has_lease = node.cluster.node_lease().holds(now);
+        let has_outage = troubles.iter().any(VolumeTrouble::is_outage);
+        if !has_lease && has_outage && node.storage.turns_clients_away() {
+            // The node may be about to be fenced, and must not take its clients back meanwhile.
+            return;
+        }
+        let state = node.cluster.state();
+        let me = node.cluster.life().node;
+        // Without its lease this node's replica may be out of date.
+        let own = state.node(me).filter(|_| has_lease);
+        // Other nodes probe by writing only while the log shows this node's outage.
+        let own = own.filter(|own| own.volume_troubles == troubles);
+        let others_that = |is_meant: &dyn Fn(&NodeRecord, &NodeRecord) -> bool| {
+            let live = state.nodes().filter(|(id, it)| *id != me && it.status == NodeStatus::Live);
+            let meant = live.filter(|(_, other)| own.is_some_and(|own| is_meant(own, other)));
+            meant.map(|(id, other)| other.life(id)).collect::<Vec<NodeLife>>()
+        };
+        track(&mut self.healthier_since, others_that(&|own, other| can_replace(other, own)), now);
+        track(&mut self.sicker_since, others_that(&|own, other| can_replace(own, other)), now);
+
+        let replaceable =
+            self.healthier_since.values().any(|since| *since + timers.failover <= now);
+        if node.storage.set_replaceable(replaceable) && replaceable {
+            sometimes!("node_without_storage_gives_its_clients_up");
+            warn!("another node reaches the storage: this one gives its clients up");
+        }
+        for (life, since) in &mut self.sicker_since {
+            let is_due = *since + timers.failover + timers.peer_silence <= now;
+            // On a cluster file system, a host that hangs keeps locks for which calls of other hosts wait.
+            if is_due
+                && (owes_steps(&state, *life) || storage_health::has_waited_for(node, timers.stall))
+            {
+                warn!(peer = %life.node, "a node without storage holds this one up: reporting it");
+                node.cluster.report_stuck(*life);
+                *since += timers.peer_silence;
+            }
+        }
+    }
+
+    fn log_changes(&mut self, troubles: &[VolumeTrouble]) {
+        for trouble in troubles.iter().filter(|trouble| !self.logged.contains(trouble)) {
+            warn!("{}", storage_health::describe(trouble));
+        }
+        let is_over = |old: &&VolumeTrouble| troubles.iter().all(|new| new.volume != old.volume);
+        for old in self.logged.iter().filter(is_over) {
+            info!(volume = old.volume.0, "the volume is served again");
+        }
+        self.logged = troubles.to_vec();
+    }
+}
+
+/// True if `troubled` has an outage, and `other` serves every volume that `troubled` should.
+fn can_replace(other: &NodeRecord, troubled: &NodeRecord) -> bool {
+    let is_withheld_on_both = |it: &VolumeTrouble| {
+        !it.is_outage()
+            && troubled
+                .volume_troubles
+                .iter()
+                .any(|own| own.volume == it.volume && !own.is_outage())
+    };
+    troubled.volume_troubles.iter().any(VolumeTrouble::is_outage)
+        && other.volume_troubles.iter().all(is_withheld_on_both)
+}
+
+/// Keeps the start times of `lives`, and only of them.
+fn track(since: &mut BTreeMap<NodeLife, Duration>, lives: Vec<NodeLife>, now: Duration) {
+    *since = lives.into_iter().map(|life| (life, *since.get(&life).unwrap_or(&now))).collect();
+}
+
+/// True if a life has to finish a create, rename or deletion on storage that it does not reach. The names stay reserved
+/// until then.
+fn owes_steps(state: &State, life: NodeLife) -> bool {
+    let intents = state.intents().filter(|(_, it)| it.owner == life).map(|(_, it)| it.volume());
+    let duties = state.duties().filter(|it| it.owner == life).map(|it| it.file().volume);
+    let mut volumes = intents.chain(duties);
+    state.node(life.node).is_some_and(|record| volumes.any(|volume| record.has_outage_of(volume)))
+}
+
+/// Closes the connections of sessions that use a dead or withheld volume, so that their clients reclaim their opens on
+/// another node.
+fn disconnect_clients_of_unserved_volumes(node: &Node, troubles: &[VolumeTrouble]) {
+    for trouble in troubles.iter().filter(|trouble| !node.storage.serves(trouble.volume)) {
+        let sessions = node.sessions.all();
+        for session in sessions.iter().filter(|session| session.uses_volume(trouble.volume)) {
+            for connection in session.connections() {
+                connection.close("this node cannot serve a volume that the client uses");
+            }
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Environment of unit tests: a cluster of one node that applies commands at once. Clocks and
+//! random numbers are the same in every run.
+
+pub mod keytabs;
+mod local_cluster;
+mod log_capture;
+mod panics;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, ShareSettings, UserSettings};
+use holdfast_proto::auth::ntlmv2::NtHash;
+use holdfast_proto::types::VolumeId;
+
+pub use local_cluster::LocalCluster;
+pub use log_capture::LogCapture;
+pub use panics::PanicWatch;
+
+use crate::Node;
+use crate::ports::{Clock, Random, Vfs};
+use crate::tasks::effects;
+use crate::tasks::peer_responder::PeerResponder;
+
+/// A clock that only moves by [`move_clocks`].
+#[derive(Debug, Default)]
+pub struct StillClock;
+
+thread_local! {
+    static MOVED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Moves the boot clocks of the test's nodes forward. `tokio::test` runs their tasks on its own
+/// thread.
+pub fn move_clocks(by: Duration) {
+    MOVED.set(MOVED.get() + by);
+}
+
+impl Clock for StillClock {
+    fn boot(&self) -> Duration {
+        Duration::from_secs(1_000) + MOVED.get()
+    }
+
+    fn wall(&self) -> Duration {
+        Duration::from_secs(1_700_000_000)
+    }
+}
+
+/// Numbers that look random and are the same in every run.
+#[derive(Debug, Default)]
+pub struct CountedRandom(AtomicU64);
+
+impl Random for CountedRandom {
+    fn fill(&self, out: &mut [u8]) {
+        for chunk in out.chunks_mut(8) {
+            let count = self.0.fetch_add(1, Ordering::Relaxed) + 1;
+            let mixed = count.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes();
+            chunk.copy_from_slice(&mixed[..chunk.len()]);
+        }
+    }
+}
+
+/// The user that every test cluster has.
+pub const USER: &str = "alice";
+/// Password of [`USER`].
+pub const PASSWORD: &str = "secret";
+
+/// Creates a node in a cluster of its own, with the user [`USER`] and the share `data` on volume 1.
+pub fn node(volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>) -> (Arc<Node>, Arc<LocalCluster>) {
+    node_with(usize::MAX, volumes)
+}
+
+/// Like [`node`], with a limit for the file descriptors of its opens.
+pub fn node_with(
+    descriptors: usize,
+    volumes: BTreeMap<VolumeId, Arc<dyn Vfs>>,
+) -> (Arc<Node>, Arc<LocalCluster>) {
+    let cluster = Arc::new(LocalCluster::new());
+    let settings = UserSettings {
+        name: USER.to_owned(),
+        nt_hash: *NtHash::of_password(PASSWORD).expose(),
+        disabled: false,
+        ..UserSettings::default()
+    };
+    cluster.apply(Command::PutUser { settings, replace: false });
+    for (name, encrypt) in [("data", false), ("vault", true)] {
+        let settings = ShareSettings {
+            name: name.to_owned(),
+            comment: "for tests".to_owned(),
+            volume: VolumeId(1),
+            path: String::new(),
+            continuously_available: true,
+            encrypt,
+            read_only: false,
+            ca_timeout_millis: 0,
+            ..ShareSettings::default()
+        };
+        cluster.apply(Command::PutShare { settings, replace: false });
+    }
+    let clock = Arc::new(StillClock);
+    let random = Arc::new(CountedRandom::default());
+    let node = Arc::new(Node::new(cluster.clone(), volumes, clock, random, descriptors));
+    let peers = Arc::new(PeerResponder::default());
+    peers.serve(&node);
+    cluster.set_peers(peers);
+    tokio::spawn(carry_out_effects(Arc::downgrade(&node), cluster.clone()));
+    (node, cluster)
+}
+
+/// Carries out the effects of log entries, as a real node does.
+async fn carry_out_effects(node: Weak<Node>, cluster: Arc<LocalCluster>) {
+    loop {
+        for (id, effect) in cluster.next_effects().await {
+            let Some(node) = node.upgrade() else { return };
+            effects::take(&node, id, effect);
+        }
+    }
+}

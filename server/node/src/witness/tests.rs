@@ -1,0 +1,166 @@
+//! Clients that register with one node of three, and what they are told.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use holdfast_cluster::command::Command;
+use holdfast_proto::types::Incarnation;
+
+use super::*;
+use crate::ports::Cluster;
+use crate::testing::{self, LocalCluster, StillClock};
+
+const KEY: Guid = Guid([7; 16]);
+const OTHER: NodeId = NodeId(2);
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+/// The address at which clients reach a node.
+fn address(node: NodeId) -> IpAddr {
+    ip(&format!("192.0.2.{}", node.0))
+}
+
+fn by(address: IpAddr) -> Registrant {
+    Registrant {
+        group: 1,
+        client: ip("198.51.100.1"),
+        client_name: "client".to_owned(),
+        user: Sid::everyone(),
+        address,
+        keep_alive: Some(Duration::from_millis(20)),
+        wants_addresses: false,
+    }
+}
+
+/// A node in a cluster of three.
+fn cluster() -> (Arc<Node>, Arc<LocalCluster>) {
+    let (node, cluster) = testing::node(BTreeMap::new());
+    for other in [2, 3] {
+        cluster.join(NodeId(other));
+    }
+    for (id, record) in cluster.state().nodes() {
+        node.witness.hear(id, report(record.incarnation, &[address(id)]));
+    }
+    (node, cluster)
+}
+
+fn report(incarnation: Incarnation, addresses: &[IpAddr]) -> NodeReport {
+    NodeReport { incarnation, witnesses: true, leaves: false, addresses: addresses.to_vec() }
+}
+
+fn register(node: &Node, by: Registrant) -> Result<(), NetStatus> {
+    node.witness.register(&node.cluster.state(), KEY, by, node.clock.boot())
+}
+
+/// What the client is told, after the node has looked at the cluster.
+async fn told(node: &Node) -> Result<Notification, NetStatus> {
+    node.witness.follow(&node.cluster.state(), node.clock.boot());
+    node.witness.notification(KEY, &Sid::everyone(), &StillClock).await
+}
+
+fn changed(address: IpAddr, available: bool) -> Result<Notification, NetStatus> {
+    Ok(Notification::ResourceChange(vec![(address.to_string(), available)]))
+}
+
+#[tokio::test]
+async fn clients_are_told_that_their_node_is_lost_and_then_register_anew() {
+    let (node, cluster) = cluster();
+    register(&node, by(address(OTHER))).unwrap();
+    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
+    let life = cluster.state().node(OTHER).unwrap().life(OTHER);
+    let waiting = {
+        let node = node.clone();
+        tokio::spawn(async move {
+            let user = Sid::everyone();
+            node.witness.notification(KEY, &user, &StillClock).await
+        })
+    };
+    tokio::task::yield_now().await;
+    cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
+    node.witness.follow(&cluster.state(), node.clock.boot());
+    assert_eq!(waiting.await.unwrap(), changed(address(OTHER), false));
+    testing::move_clocks(Duration::from_secs(6));
+    assert_eq!(told(&node).await, Err(NetStatus::NOT_FOUND));
+}
+
+#[tokio::test]
+async fn clients_of_a_drained_node_are_spread_over_the_others() {
+    let (node, cluster) = cluster();
+    register(&node, by(address(OTHER))).unwrap();
+    let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
+    let leaves = NodeReport { leaves: true, ..report(incarnation, &[address(OTHER)]) };
+    node.witness.hear(OTHER, leaves);
+    assert_eq!(told(&node).await, Ok(Notification::ClientMove(vec![address(NodeId(1))])));
+    let reach = |id| {
+        let all = node.witness.interfaces(&cluster.state());
+        all.into_iter().find(|at| at.node == Some(id)).map(|at| (at.reach, at.witnesses))
+    };
+    assert_eq!(reach(OTHER), Some((Reach::Leaves, false)));
+    cluster.join(OTHER);
+    assert_eq!(reach(OTHER), Some((Reach::Serves, false)), "a new life has not reported yet");
+    let mut sent = BTreeMap::new();
+    let all = node.witness.interfaces(&cluster.state());
+    let mut next = || destination(&cluster.state(), &all, NodeId(1), &mut sent);
+    assert_eq!([next(), next()], [[address(OTHER)], [address(NodeId(3))]]);
+}
+
+#[tokio::test]
+async fn administrators_send_single_clients_elsewhere() {
+    let (node, cluster) = cluster();
+    register(&node, by(address(OTHER))).unwrap();
+    let (client, state) = (ip("198.51.100.1"), cluster.state());
+    let send = |client, from| node.witness.move_client(&state, client, from, NodeId(3));
+    assert_eq!(send(client, NodeId(1)), 0, "the client uses another node");
+    assert_eq!(send(ip("198.51.100.2"), OTHER), 0, "it is another client");
+    assert_eq!(send(client, OTHER), 1);
+    assert_eq!(told(&node).await, Ok(Notification::ClientMove(vec![address(NodeId(3))])));
+}
+
+#[tokio::test]
+async fn clients_learn_of_new_addresses_of_their_node_if_they_ask_for_it() {
+    let (node, cluster) = cluster();
+    register(&node, Registrant { wants_addresses: true, ..by(address(OTHER)) }).unwrap();
+    let incarnation = cluster.state().node(OTHER).unwrap().incarnation;
+    let new = ip("192.0.2.200");
+    node.witness.hear(OTHER, report(incarnation, &[address(OTHER), new]));
+    assert_eq!(told(&node).await, Ok(Notification::IpChange(vec![(new, true)])));
+}
+
+#[tokio::test]
+async fn registrations_are_limited_and_end_with_their_connections() {
+    let (node, _cluster) = cluster();
+    let group = node.witness.join_group(0);
+    assert_eq!(node.witness.join_group(group), group);
+    for number in 0..=limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX {
+        let (state, now) = (node.cluster.state(), node.clock.boot());
+        let by = Registrant { group, ..by(address(OTHER)) };
+        let registered = node.witness.register(&state, Guid([number as u8; 16]), by, now);
+        let fits = number < limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX;
+        assert_eq!(registered, if fits { Ok(()) } else { Err(NetStatus::NO_SYSTEM_RESOURCES) });
+    }
+    assert!(!node.witness.unregister(KEY, &Sid::users()), "it belongs to another user");
+    assert!(node.witness.unregister(KEY, &Sid::everyone()));
+    node.witness.leave_group(group);
+    assert!(!node.witness.registrants().is_empty());
+    node.witness.leave_group(group);
+    assert!(node.witness.registrants().is_empty());
+    register(&node, by(address(OTHER))).unwrap();
+    testing::move_clocks(Duration::from_secs(31));
+    node.witness.follow(&node.cluster.state(), node.clock.boot());
+    assert!(node.witness.registrants().is_empty(), "no call has waited for notifications");
+}
+
+#[tokio::test]
+async fn an_unknown_address_is_reported_only_after_a_node_has_had_it() {
+    let (node, cluster) = cluster();
+    let unknown = ip("203.0.113.1");
+    register(&node, by(unknown)).unwrap();
+    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
+    let life = cluster.state().node(OTHER).unwrap().life(OTHER);
+    node.witness.hear(OTHER, report(life.incarnation, &[address(OTHER), unknown]));
+    assert_eq!(told(&node).await, Err(NetStatus::TIMEOUT));
+    cluster.apply(Command::SuspectNode { life, fencer: NodeId(1) });
+    assert_eq!(told(&node).await, changed(unknown, false));
+}

@@ -1,0 +1,304 @@
+//! From a connection to a session: negotiation in every dialect, NTLMv2, and keys.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use holdfast_proto::NtStatus;
+use holdfast_proto::auth::ntlmssp::{Authenticate, Negotiate, NegotiateFlags};
+use holdfast_proto::auth::ntlmv2::{ClientLogon, ClientRandom, NtHash};
+use holdfast_proto::auth::spnego::{self, Mechanism, NegTokenInit, NegTokenResp, Token};
+use holdfast_proto::crypto::{
+    Cipher, EncryptionKey, Key128, KeySchedule, SessionKeys, SigningAlgorithm, SigningKey,
+};
+use holdfast_proto::header::HeaderFlags;
+use holdfast_proto::msg::negotiate::{
+    self, EncryptionCapabilities, GlobalCapabilities, HashAlgorithm, NegotiateContexts,
+    PreauthIntegrityCapabilities, SigningCapabilities,
+};
+use holdfast_proto::msg::session_setup::SessionSetupFlags;
+use holdfast_proto::msg::{
+    NegotiateRequest, NegotiateResponse, Request, Response, SessionSetupRequest,
+};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{Dialect, FileTime, Guid, SessionId};
+
+use super::{Ciphers, Keys, WireClient};
+
+/// Flags that the client sends in NTLM: UNICODE, NTLM, SIGN, KEY_EXCH, KEY_128 and
+/// EXTENDED_SESSION_SECURITY.
+const NTLM: NegotiateFlags = NegotiateFlags(0x6008_0211);
+
+/// The key that every client chooses. The keys of its session are derived from it.
+pub const SESSION_KEY: [u8; 16] =
+    *b"\xA7\x3C\x91\x5E\xD8\x24\xB6\x4F\xE1\x9A\x73\x0D\xC5\x68\xF2\x1B";
+
+/// As whom a client logs on.
+enum Who<'a> {
+    /// A user with a password.
+    User(&'a str, &'a str),
+    Nobody,
+}
+
+impl Who<'_> {
+    /// The last message of NTLM, and the session key that results from it.
+    fn answer(&self, negotiate: &[u8], challenge: &[u8]) -> (Vec<u8>, Key128) {
+        let Who::User(user, password) = self else {
+            let nobody = Authenticate {
+                flags: NTLM,
+                lm_response: &[0],
+                nt_response: &[],
+                domain: String::new(),
+                user: String::new(),
+                workstation: String::new(),
+                encrypted_session_key: &[],
+                version: None,
+                mic: None,
+            };
+            return (nobody.encode(), Key128::new([0; 16]));
+        };
+        let logon = ClientLogon {
+            user,
+            domain: "",
+            workstation: "CLIENT",
+            target_name: "cifs/holdfast",
+            hash: NtHash::of_password(password),
+        };
+        let random = ClientRandom { challenge: [3; 8], session_key: Key128::new(SESSION_KEY) };
+        let answer = logon.answer(NTLM, negotiate, challenge, FileTime(1), &random);
+        let answer = answer.expect("an answer");
+        (answer.message, answer.session_key)
+    }
+}
+
+/// Dialect and algorithms that a server has chosen.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Agreed {
+    dialect: Dialect,
+    signing: SigningAlgorithm,
+    cipher: Option<Cipher>,
+}
+
+impl Default for Agreed {
+    fn default() -> Agreed {
+        Agreed::from(&NegotiateResponse::default())
+    }
+}
+
+impl From<&NegotiateResponse> for Agreed {
+    fn from(response: &NegotiateResponse) -> Agreed {
+        let dialect = response.dialect_revision;
+        let (signing, cipher) = match dialect {
+            Dialect::SMB_3_1_1 => {
+                let signing = response.contexts.signing.as_ref();
+                let signing = signing.and_then(|list| list.signing_algorithms.first());
+                let cipher = response.contexts.encryption.as_ref();
+                let cipher = cipher.and_then(|list| list.ciphers.first());
+                (
+                    signing.and_then(|chosen| SigningAlgorithm::from_wire(chosen.0)),
+                    cipher.and_then(|chosen| Cipher::from_wire(chosen.0)),
+                )
+            }
+            Dialect::SMB_3_0 | Dialect::SMB_3_0_2 => {
+                let encrypts = response.capabilities.contains(GlobalCapabilities::ENCRYPTION);
+                (None, encrypts.then_some(Cipher::Aes128Ccm))
+            }
+            _ => (Some(SigningAlgorithm::HmacSha256), None),
+        };
+        Agreed { dialect, signing: signing.unwrap_or(SigningAlgorithm::AesCmac), cipher }
+    }
+}
+
+impl WireClient {
+    /// The NEGOTIATE of a modern client.
+    pub fn offer() -> NegotiateRequest {
+        NegotiateRequest {
+            dialects: vec![Dialect::SMB_2_1, Dialect::SMB_3_1_1],
+            capabilities: GlobalCapabilities(0x7F),
+            client_guid: Guid([0xC1; 16]),
+            contexts: NegotiateContexts {
+                preauth: Some(PreauthIntegrityCapabilities {
+                    hash_algorithms: vec![HashAlgorithm::SHA_512],
+                    salt: Bytes::from_static(&[1; 32]),
+                }),
+                encryption: Some(EncryptionCapabilities {
+                    ciphers: vec![negotiate::Cipher::AES_128_GCM],
+                }),
+                signing: Some(SigningCapabilities {
+                    signing_algorithms: vec![
+                        negotiate::SigningAlgorithm::AES_GMAC,
+                        negotiate::SigningAlgorithm::AES_CMAC,
+                    ],
+                }),
+                ..NegotiateContexts::default()
+            },
+            ..NegotiateRequest::default()
+        }
+    }
+
+    /// Negotiates with [`WireClient::offer`].
+    pub async fn negotiate(&mut self) -> NegotiateResponse {
+        let offer = NegotiateRequest {
+            client_guid: self.client_guid,
+            dialects: self.dialects.clone(),
+            ..WireClient::offer()
+        };
+        let (header, response) = self.call(offer).await;
+        assert_eq!(header.status, NtStatus::SUCCESS);
+        match response {
+            Response::Negotiate(response) => response,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Logs on with SPNEGO and NTLMv2. Returns the final status.
+    pub async fn log_on(&mut self, user: &str, password: &str, previous: SessionId) -> NtStatus {
+        self.try_log_on(user, password, previous).await.expect("an answer")
+    }
+
+    /// Like [`WireClient::log_on`]. None if the connection is closed without a response.
+    pub async fn try_log_on(
+        &mut self,
+        user: &str,
+        password: &str,
+        previous: SessionId,
+    ) -> Option<NtStatus> {
+        (self.session, self.keys) = (SessionId(0), None);
+        let request = SessionSetupRequest { previous_session_id: previous, ..Default::default() };
+        self.authenticate(Who::User(user, password), request, WireClient::derive).await
+    }
+
+    /// Logs on with a Kerberos token, or reauthenticates if there is a session. The session key must
+    /// begin with [`SESSION_KEY`].
+    pub async fn show_ticket(&mut self, ticket: &[u8], previous: SessionId) -> NtStatus {
+        self.preauth = self.negotiation.clone();
+        let init = NegTokenInit {
+            mech_types: vec![Mechanism::MS_KERBEROS, Mechanism::KERBEROS, Mechanism::NTLMSSP],
+            mech_types_der: &[],
+            mech_token: Some(ticket),
+            mech_list_mic: None,
+        };
+        let request = SessionSetupRequest {
+            previous_session_id: previous,
+            security_buffer: Bytes::from(init.encode()),
+            ..Default::default()
+        };
+        let header = self.header(Opcode::SESSION_SETUP);
+        self.send(vec![(header, request.into())]).await;
+        let keys = self.keys.clone();
+        self.coming_keys = Some(match keys {
+            Some(keys) => keys,
+            None => self.derive(&Key128::new(SESSION_KEY)),
+        });
+        let (header, _) = self.receive().await.expect("an answer");
+        self.session = header.session_id;
+        header.status
+    }
+
+    /// Reauthenticates within the session.
+    pub async fn log_on_again(&mut self, user: &str, password: &str) -> NtStatus {
+        self.again(Who::User(user, password)).await
+    }
+
+    /// Reauthenticates anonymously within the session.
+    pub async fn log_on_as_nobody(&mut self) -> NtStatus {
+        self.again(Who::Nobody).await
+    }
+
+    async fn again(&mut self, who: Who<'_>) -> NtStatus {
+        let keys = self.keys.clone();
+        let request = SessionSetupRequest::default();
+        let status = self.authenticate(who, request, |client, key| match keys {
+            Some(keys) => keys,
+            None => client.derive(key),
+        });
+        status.await.expect("an answer")
+    }
+
+    /// Binds this connection to the session of another one.
+    pub async fn bind(&mut self, other: &WireClient, user: &str, password: &str) -> NtStatus {
+        (self.session, self.tree) = (other.session, other.tree);
+        // The keys of the first connection are used until this one has its own.
+        self.keys = other.keys.clone();
+        let flags = SessionSetupFlags::BINDING;
+        let request = SessionSetupRequest { flags, ..Default::default() };
+        let who = Who::User(user, password);
+        let status = self.authenticate(who, request, |client, session_key| {
+            let key = client.schedule().signing_key(session_key);
+            let signing = SigningKey::new(client.agreed.signing, &key);
+            let session = client.keys.as_ref().expect("a session");
+            Arc::new(Keys { signing, ciphers: session.ciphers.clone() })
+        });
+        status.await.expect("an answer")
+    }
+
+    /// Exchanges the tokens of an authentication. `keys` returns the keys that apply after a
+    /// success.
+    async fn authenticate(
+        &mut self,
+        who: Who<'_>,
+        request: SessionSetupRequest,
+        keys: impl FnOnce(&mut WireClient, &Key128) -> Arc<Keys>,
+    ) -> Option<NtStatus> {
+        self.preauth = self.negotiation.clone();
+        let negotiate = Negotiate { flags: NTLM, version: None }.encode();
+        let init = NegTokenInit {
+            mech_types: vec![Mechanism::NTLMSSP],
+            mech_types_der: &[],
+            mech_token: Some(&negotiate),
+            mech_list_mic: None,
+        };
+        let with = |token| SessionSetupRequest { security_buffer: token, ..request.clone() };
+        let (header, response) = self.try_call(with(Bytes::from(init.encode()))).await?;
+        let Response::SessionSetup(response) = response else { return Some(header.status) };
+        assert_eq!(header.status, NtStatus::MORE_PROCESSING_REQUIRED);
+        let binds = request.flags.contains(SessionSetupFlags::BINDING);
+        assert!(!binds || header.flags.contains(HeaderFlags::SIGNED), "a binding is signed");
+        self.session = header.session_id;
+        let Ok(Token::Resp(token)) = spnego::decode(&response.security_buffer) else {
+            panic!("no challenge")
+        };
+        let challenge = token.response_token.expect("a challenge");
+        let (message, session_key) = who.answer(&negotiate, challenge);
+        let resp = NegTokenResp { response_token: Some(&message), ..Default::default() };
+        let last = Request::from(with(Bytes::from(resp.encode())));
+        let header = self.header(Opcode::SESSION_SETUP);
+        self.send(vec![(header, last)]).await;
+        // The response is already signed with the keys that this request leads to.
+        self.coming_keys = Some(keys(self, &session_key));
+        let (header, response) = self.receive().await?;
+        if let Response::SessionSetup(response) = response {
+            self.session_flags = response.session_flags;
+        }
+        if header.status == NtStatus::SUCCESS {
+            assert!(header.flags.contains(HeaderFlags::SIGNED));
+        }
+        Some(header.status)
+    }
+
+    fn schedule(&self) -> KeySchedule<'_> {
+        match self.agreed.dialect {
+            Dialect::SMB_3_1_1 => KeySchedule::Smb311(&self.preauth),
+            Dialect::SMB_3_0 | Dialect::SMB_3_0_2 => KeySchedule::Smb30,
+            _ => KeySchedule::Smb2,
+        }
+    }
+
+    /// Derives the keys of a session, and stores them in `derived_keys`.
+    fn derive(&mut self, session_key: &Key128) -> Arc<Keys> {
+        let keys = SessionKeys::derive(session_key, self.schedule(), self.agreed.cipher);
+        self.derived_keys =
+            vec![keys.signing.expose().to_vec(), keys.application.expose().to_vec()];
+        let ciphers = keys.ciphers.as_ref().map(|keys| {
+            let used = |key: &[u8; 32]| key[..keys.cipher.key_len()].to_vec();
+            self.derived_keys.push(used(keys.client_to_server.expose()));
+            self.derived_keys.push(used(keys.server_to_client.expose()));
+            Arc::new(Ciphers {
+                outbound: EncryptionKey::new(keys.cipher, &keys.client_to_server),
+                inbound: EncryptionKey::new(keys.cipher, &keys.server_to_client),
+                nonces: AtomicU64::new(0),
+            })
+        });
+        Arc::new(Keys { signing: SigningKey::new(self.agreed.signing, &keys.signing), ciphers })
+    }
+}
