@@ -14,7 +14,7 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
     ("proto/src", &["tokio", "std::net::Tcp", "std::fs", "SystemTime"], "wire formats are pure"),
     ("server/node/src/framing", &["tokio::", "crate::vfs", "holdfast_cluster::"], "framing does no I/O"),
     ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
-    ("server/src/smb/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
+    ("server/smb/src/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
     (
         "server/node/src/opens/gate",
         &["NtStatus", "holdfast_proto::msg"],

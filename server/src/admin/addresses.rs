@@ -171,9 +171,9 @@ mod tests {
     use holdfast_host::addresses::frames::HardwareAddress;
     use holdfast_host::addresses::{AddressPort, AddressSearch};
     use holdfast_node::testing;
+    use holdfast_smb::address_keeper::AddressKeeper;
 
     use super::*;
-    use crate::smb::address_keeper::AddressKeeper;
 
     #[test]
     fn a_nodes_own_address_is_recognised_by_its_socket() {

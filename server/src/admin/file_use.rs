@@ -109,10 +109,10 @@ mod tests {
     use holdfast_proto::types::{
         AccessMask, CreateDisposition, OplockLevel, ShareAccess, VolumeId,
     };
+    use holdfast_smb::wire_client::WireClient;
     use holdfast_vfs::memory::MemoryVolume;
 
     use super::*;
-    use crate::smb::wire_client::WireClient;
 
     #[tokio::test]
     async fn the_holder_of_a_file_is_shown_with_what_it_caches() {

@@ -141,9 +141,9 @@ mod tests {
     use std::collections::BTreeMap;
 
     use holdfast_node::testing;
+    use holdfast_smb::wire_client::WireClient;
 
     use super::*;
-    use crate::smb::wire_client::WireClient;
 
     #[tokio::test]
     async fn sessions_are_listed_with_their_clients_and_can_be_closed() {

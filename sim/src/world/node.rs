@@ -17,7 +17,7 @@ use holdfast_node::Node;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
-use holdfast_server::smb::incarnation::Incarnation;
+use holdfast_smb::incarnation::Incarnation;
 use holdfast_vfs::Vfs;
 use tokio::time::sleep;
 

@@ -31,6 +31,8 @@ use holdfast_node::tasks::domain_keeper::DomainKeeper;
 use holdfast_node::tasks::peer_responder::PeerResponder;
 use holdfast_node::tasks::storage_monitor;
 use holdfast_proto::types::{Guid, NodeId};
+use holdfast_smb::incarnation::{Incarnation, LEAVE_WAIT, leave};
+use holdfast_smb::witness::WitnessService;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -41,8 +43,6 @@ use super::systemd::Reports;
 use super::{Held, identity, process, watchdog_device};
 use crate::admin::monitoring::{self, LogTimes};
 use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
-use crate::smb::incarnation::{Incarnation, LEAVE_WAIT, leave};
-use crate::witness::WitnessService;
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 

@@ -15,6 +15,7 @@ use holdfast_node::testing::{LocalCluster, node};
 use holdfast_proto::NtStatus;
 use holdfast_proto::msg::{CreateRequest, Response};
 use holdfast_proto::types::{AccessMask, CreateDisposition, SessionId, ShareAccess, VolumeId};
+use holdfast_smb::wire_client::WireClient;
 use holdfast_vfs::Vfs;
 use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
@@ -22,7 +23,6 @@ use tempfile::TempDir;
 use super::*;
 use crate::admin::monitoring::LogTimes;
 use crate::admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
-use crate::smb::wire_client::WireClient;
 
 /// A node that leads and serves.
 struct Leader;

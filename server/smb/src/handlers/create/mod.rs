@@ -1,0 +1,85 @@
+//! CREATE ([MS-SMB2] 3.3.5.9): plans what the request says, executes it in the cluster and the
+//! storage, and responds.
+//!
+//! Opening an existing file takes one command. Creating or overwriting a file takes three steps:
+//! the intent, the storage, the grant. So a CREATE that is refused changes nothing, and no file is
+//! created twice.
+
+mod app_instance;
+mod apple;
+mod create_or_overwrite;
+pub(super) mod links;
+pub(super) mod name;
+mod open_existing;
+pub(super) mod open_path;
+mod parameters;
+mod plan;
+mod previous_version;
+mod privileges;
+mod reconnect;
+mod register_open;
+pub mod replay;
+mod respond;
+pub(super) mod rights;
+mod stream;
+mod symlink;
+
+use futures::future::BoxFuture;
+use holdfast_node::request::{HandlerResult, RequestContext};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::CreateRequest;
+use holdfast_proto::types::{AccessMask, Dialect};
+
+use crate::handlers::audit;
+use plan::{Asker, Plan};
+
+/// Serves a CREATE on a share of files, with the rights that the share grants now. Each future has its own allocation,
+/// so that requests are not copied once more for the audit log.
+pub fn handle(ctx: RequestContext, request: CreateRequest) -> BoxFuture<'static, HandlerResult> {
+    let tree = ctx.session.with_current_access(ctx.tree, &ctx.node.cluster.state());
+    let ctx = RequestContext { tree, ..ctx };
+    match ctx.tree.audit {
+        0 => Box::pin(serve(ctx, request)),
+        _ => Box::pin(serve_audited(ctx, request)),
+    }
+}
+
+async fn serve_audited(ctx: RequestContext, request: CreateRequest) -> HandlerResult {
+    let asked = audit::Asked::of(&request);
+    let answered = serve(ctx.clone(), request).await;
+    audit::note_create(&ctx, asked, &answered);
+    answered
+}
+
+async fn serve(ctx: RequestContext, mut request: CreateRequest) -> HandlerResult {
+    if ctx.tree.maximal_access == AccessMask::NONE {
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    if request.contexts.apple.is_some() {
+        ctx.session.note_aapl();
+    }
+    let negotiated = ctx.connection.negotiated();
+    if negotiated.is_none_or(|negotiated| !negotiated.is_smb3()) {
+        // 3.3.5.9.11: before 3.0 there is no version 2 of a lease.
+        request.contexts.lease.take_if(|lease| lease.v2.is_some());
+    }
+    let ctx = previous_version::enter(ctx, &mut request).await?;
+    let asker = Asker {
+        session: ctx.session.id,
+        client_guid: ctx.session.client_guid,
+        owner: &ctx.session.sid,
+        administrator: ctx.session.token().is_administrator(),
+        leasing: negotiated.as_ref().is_some_and(|negotiated| negotiated.leasing),
+        persistence: negotiated.as_ref().is_some_and(|negotiated| negotiated.persistent_handles),
+        dialect: negotiated.map_or(Dialect::SMB_2_0_2, |negotiated| negotiated.dialect),
+        channel_sequence: ctx.info.channel_sequence,
+        replay: ctx.info.replay,
+    };
+    match plan::plan(&request, &asker, &ctx.tree)? {
+        Plan::Open(plan) => {
+            replay::note_used(&ctx, &plan).await?;
+            open_path::run(&ctx, &plan).await
+        }
+        Plan::Reconnect(plan) => Box::pin(reconnect::run(&ctx, &plan)).await,
+    }
+}

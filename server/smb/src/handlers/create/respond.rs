@@ -1,0 +1,168 @@
+//! The response to a CREATE ([MS-SMB2] 2.2.14).
+
+use holdfast_cluster::command::Durability;
+use holdfast_cluster::outcome::{LeaseGrant, OpenGrant};
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::descriptors::Unreached;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Given, Reply, RequestContext};
+use holdfast_node::session::LocalOpen;
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::create::{
+    CreateResponse, CreateResponseContexts, DurableHandleFlags, DurableHandleResponse,
+    DurableHandleResponseV2, LeaseContext, LeaseFlags, LeaseV2, MaximalAccessResponse, OnDiskId,
+    QueryMaximalAccess,
+};
+use holdfast_proto::types::{AccessMask, FileId, LeaseState, OplockLevel};
+use holdfast_vfs::{FileKind, FileStat, VfsError};
+
+use super::plan::{Answers, DurableAnswer};
+use super::rights::{self, Rights};
+use super::{apple, links};
+use crate::handlers::query_info::serial_number;
+
+/// Data about the file for the response.
+pub(super) struct Told {
+    stat: FileStat,
+    /// Serial number of the volume.
+    serial_number: u32,
+    max_access: Option<MaximalAccessResponse>,
+}
+
+/// Builds the response that gives the open to the client.
+pub(super) fn answer(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) -> Reply {
+    let response = response(local, grant, answers, told);
+    let given = Given::Open(response.file_id);
+    Reply::success(response).giving(given).about(local.open)
+}
+
+/// Reads the file's data for the response. Only its security descriptor needs an open file
+/// descriptor.
+pub(super) async fn read(
+    ctx: &RequestContext,
+    local: &LocalOpen,
+    answers: Answers,
+) -> Result<Told, Unreached> {
+    let mut stat = descriptors::look(&ctx.node, local).await?;
+    if stat.kind == FileKind::Symlink
+        && let Ok(_permit) = ctx.node.gate.enter_to_look().await
+    {
+        stat = Box::pin(links::as_told(&ctx.tree, ctx.node.issuer(), local, stat)).await;
+    }
+    let max_access = match answers.max_access {
+        Some(asked) => Some(match Box::pin(maximal_access(ctx, local, asked, &stat)).await {
+            // 2.2.14.2.5: the query can fail by itself. The CREATE may have changed the storage already.
+            Err(Unreached::Storage(VfsError::TooManyOpenFiles)) => MaximalAccessResponse {
+                query_status: NtStatus::INSUFFICIENT_RESOURCES,
+                maximal_access: AccessMask::NONE,
+            },
+            result => result?,
+        }),
+        None => None,
+    };
+    Ok(Told { stat, serial_number: serial_number(ctx, stat.key.volume), max_access })
+}
+
+fn response(local: &LocalOpen, grant: &OpenGrant, answers: Answers, told: Told) -> CreateResponse {
+    let Told { stat, serial_number, max_access } = told;
+    let oplock_level = oplock_level(grant, answers);
+    let durability = match grant.durability {
+        // A repeated CREATE with a lower oplock level gets what that level would have given.
+        Durability::Durable { .. }
+            if ![OplockLevel::LEASE, OplockLevel::BATCH].contains(&oplock_level) =>
+        {
+            Durability::None
+        }
+        durability => durability,
+    };
+    let contexts = CreateResponseContexts {
+        durable: (answers.durable == DurableAnswer::V1 && durability != Durability::None)
+            .then(DurableHandleResponse::default),
+        durable_v2: durable(durability).filter(|_| answers.durable == DurableAnswer::V2),
+        lease: grant.lease.as_ref().map(lease),
+        max_access,
+        query_on_disk_id: answers.on_disk_id.then(|| OnDiskId {
+            disk_file_id: stat.index_number(),
+            volume_id: serial_number.into(),
+        }),
+        apple: answers.apple.map(apple::answer),
+        ..CreateResponseContexts::default()
+    };
+    CreateResponse {
+        oplock_level,
+        create_action: grant.action,
+        creation_time: stat.times.creation,
+        last_access_time: stat.times.access,
+        last_write_time: stat.times.write,
+        change_time: stat.times.change,
+        allocation_size: stat.allocated,
+        end_of_file: stat.len,
+        file_attributes: stat.attributes,
+        file_id: FileId { persistent: local.open.open.0, volatile: local.volatile },
+        contexts,
+        ..CreateResponse::default()
+    }
+}
+
+/// 3.3.5.9.5: the access that MAXIMUM_ALLOWED would grant. Left out if the client knows it already,
+/// by the file's change time.
+async fn maximal_access(
+    ctx: &RequestContext,
+    local: &LocalOpen,
+    asked: QueryMaximalAccess,
+    stat: &FileStat,
+) -> Result<MaximalAccessResponse, Unreached> {
+    if asked.timestamp == Some(stat.times.change) {
+        let (query_status, maximal_access) = (NtStatus::NONE_MAPPED, AccessMask::NONE);
+        return Ok(MaximalAccessResponse { query_status, maximal_access });
+    }
+    let file = descriptors::enter(&ctx.node, local, &Io::Other).await?;
+    let kept = file.security().await;
+    file.leave().await?;
+    let rights = Rights::of_root(local.security(kept?).as_ref(), ctx.session.token())
+        .map_err(|status| Unreached::Failed(status.into()))?;
+    let usable = rights.usable() & ctx.tree.maximal_access;
+    let maximal_access = rights::without_readonly(usable, stat);
+    Ok(MaximalAccessResponse { query_status: NtStatus::SUCCESS, maximal_access })
+}
+
+/// The oplock level to report. Levels are numbered in the order of what they allow.
+fn oplock_level(grant: &OpenGrant, answers: Answers) -> OplockLevel {
+    match &grant.lease {
+        Some(_) => OplockLevel::LEASE,
+        None => OplockLevel(grant.oplock.min(answers.oplock.0)),
+    }
+}
+
+/// 3.3.5.9.10: only a durable open gets this context.
+fn durable(durability: Durability) -> Option<DurableHandleResponseV2> {
+    let (timeout_millis, flags) = match durability {
+        // An open only becomes resilient after its CREATE was answered.
+        Durability::None | Durability::Resilient { .. } => return None,
+        Durability::Durable { timeout_millis } => (timeout_millis, DurableHandleFlags::NONE),
+        Durability::Persistent { timeout_millis } => {
+            (timeout_millis, DurableHandleFlags::PERSISTENT)
+        }
+    };
+    let timeout = u32::try_from(timeout_millis).unwrap_or(u32::MAX);
+    Some(DurableHandleResponseV2 { timeout, flags })
+}
+
+fn lease(grant: &LeaseGrant) -> LeaseContext {
+    let mut flags = LeaseFlags::NONE;
+    if grant.breaking {
+        flags |= LeaseFlags::BREAK_IN_PROGRESS;
+    }
+    if grant.parent_key.is_some() {
+        flags |= LeaseFlags::PARENT_LEASE_KEY_SET;
+    }
+    LeaseContext {
+        lease_key: grant.key,
+        lease_state: grant.state & LeaseState::RWH,
+        flags,
+        v2: (grant.version == 2).then(|| LeaseV2 {
+            parent_lease_key: grant.parent_key.unwrap_or_default(),
+            epoch: grant.epoch,
+        }),
+    }
+}

@@ -1,0 +1,349 @@
+//! QUERY_DIRECTORY ([MS-SMB2] 3.3.5.18): a listing resumes by name, so that another node can
+//! continue it.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_cluster::command::{Command, Durability};
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_node::access;
+use holdfast_node::limits;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::{Failure, HandlerResult, Reply, RequestContext};
+use holdfast_node::session::{LocalOpen, SearchState};
+use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::ReparseTag;
+use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::info::directory::{DirectoryClass, DirectoryEntry, Listing};
+use holdfast_proto::msg::query_directory::{
+    QueryDirectoryFlags, QueryDirectoryRequest, QueryDirectoryResponse,
+};
+use holdfast_proto::types::AccessMask;
+use holdfast_vfs::short_names::short_name;
+use holdfast_vfs::{
+    Entry, FileKind, FileStat, NameFilter, VfsFile, VfsResult, check_name, ea_size, foreign_names,
+};
+use tokio::time::Instant;
+
+use crate::handlers::create::links;
+use crate::handlers::wildcard;
+
+/// Number of entries that are read from the storage at once, and the number if the client wants
+/// one.
+const BATCH: usize = 256;
+const BATCH_FOR_ONE: usize = 2;
+/// FileId64ExtdDirectoryInformation to FileIdAllExtdBothDirectoryInformation ([MS-FSCC] 2.4):
+/// classes for listings that a server need not support (3.3.5.18).
+const NOT_SERVED: RangeInclusive<u8> = 78..=81;
+/// Maximum length of a search pattern in characters: no name is longer.
+const PATTERN_MAX: usize = 255;
+/// A search in a large folder takes long. After this time it releases its open for a moment, so
+/// that a waiting task can end the open. A CLOSE that follows a search has to wait for it.
+const HELD_MAX: Duration = Duration::from_secs(1);
+/// Number of comparisons after which other tasks may run. A name counts as its length times the
+/// length of the pattern, and `COMPARED_PER_NAME` more.
+const COMPARED_MAX: usize = 16_384;
+const COMPARED_PER_NAME: usize = 256;
+
+/// The rights without which a share can hide an entry. Windows also asks for the right to read attributes, although whoever
+/// may list the directory has it.
+const READ: AccessMask = AccessMask::FILE_GENERIC_READ;
+
+/// Serves a QUERY_DIRECTORY.
+pub async fn handle(
+    ctx: RequestContext,
+    open: Arc<LocalOpen>,
+    request: QueryDirectoryRequest,
+) -> HandlerResult {
+    let class = check(&open, &request)?;
+    // Requests on one open are served one after the other: each continues where the last one ended.
+    let _turn = open.listing.acquire().await;
+    let (mut search, first) = position(&open, &request)?;
+    let began = search.last_name.clone();
+    // A request that fails leaves the position as it was.
+    let listing = fill(&ctx, &open, &mut search, class, &request).await?;
+    let pattern = search.pattern.clone();
+    let began = match planted::is(PlantedBug::ListingPositionAhead) {
+        true => search.last_name.clone(),
+        false => began,
+    };
+    let is_noted = open.state.lock().search.replace(search).is_some();
+    if listing.is_empty() {
+        let none = if first { NtStatus::NO_SUCH_FILE } else { NtStatus::NO_MORE_FILES };
+        return Err(none.into());
+    }
+    if began.is_some() || is_noted && first {
+        note_position(&ctx, &open, pattern, began.unwrap_or_default());
+    }
+    let response = QueryDirectoryResponse { output: listing.finish() };
+    Ok(Reply::success(response))
+}
+
+fn check(open: &LocalOpen, request: &QueryDirectoryRequest) -> Result<DirectoryClass, NtStatus> {
+    if !open.directory {
+        return Err(NtStatus::INVALID_PARAMETER);
+    }
+    if !open.access.contains(AccessMask::READ_DATA) {
+        return Err(NtStatus::ACCESS_DENIED);
+    }
+    let class = FileInformationClass(request.file_information_class);
+    let refusal = match NOT_SERVED.contains(&class.0) {
+        true => NtStatus::NOT_SUPPORTED,
+        false => NtStatus::INVALID_INFO_CLASS,
+    };
+    let class = DirectoryClass::from_class(class).ok_or(refusal)?;
+    if request.output_buffer_length > limits::MAX_IO_SIZE {
+        return Err(NtStatus::INVALID_PARAMETER);
+    }
+    if request.file_name.encode_utf16().count() > PATTERN_MAX {
+        return Err(NtStatus::OBJECT_NAME_INVALID);
+    }
+    if (request.output_buffer_length as usize) < class.fixed_size() {
+        return Err(NtStatus::INFO_LENGTH_MISMATCH);
+    }
+    Ok(class)
+}
+
+/// Returns where the listing continues, and whether this is its beginning. The first pattern stays
+/// until the client starts anew with another one.
+fn position(
+    open: &LocalOpen,
+    request: &QueryDirectoryRequest,
+) -> Result<(SearchState, bool), NtStatus> {
+    let asked = match request.file_name.as_str() {
+        "" => "*",
+        pattern => pattern,
+    };
+    let kept = open.state.lock().search.clone();
+    let reopen = request.flags.contains(QueryDirectoryFlags::REOPEN);
+    let restart = reopen || request.flags.contains(QueryDirectoryFlags::RESTART_SCANS);
+    match kept {
+        Some(search) if !restart => Ok((search, false)),
+        Some(search) if !reopen && request.file_name.is_empty() => {
+            Ok((SearchState { pattern: search.pattern, ..SearchState::default() }, true))
+        }
+        _ => Ok((SearchState { pattern: asked.to_owned(), ..SearchState::default() }, true)),
+    }
+}
+
+/// Fills one response, and moves `search` behind its last entry.
+async fn fill(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    search: &mut SearchState,
+    class: DirectoryClass,
+    request: &QueryDirectoryRequest,
+) -> Result<Listing, Failure> {
+    let single = request.flags.contains(QueryDirectoryFlags::RETURN_SINGLE_ENTRY);
+    let mut listing = Listing::new(class, request.output_buffer_length as usize);
+    let mut directory = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+    let mut entered = Instant::now();
+    let mut compared = 0;
+    // Entries that were read ahead are not kept for the next request: there may be very many opens.
+    let mut ahead = VecDeque::new();
+    let batch = match single {
+        true => BATCH_FOR_ONE,
+        false => (request.output_buffer_length as usize / class.fixed_size()).clamp(1, BATCH),
+    };
+    let filled = loop {
+        if compared > COMPARED_MAX {
+            compared = 0;
+            tokio::task::yield_now().await;
+        }
+        let Some((entry, is_hidden)) = ahead.front() else {
+            if ctx.pending.is_cancelled() {
+                break Err(NtStatus::CANCELLED.into());
+            }
+            if entered.elapsed() > HELD_MAX {
+                directory.leave().await?;
+                directory = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+                entered = Instant::now();
+            }
+            match read_ahead(&*directory, search, batch).await {
+                Ok(entries) if entries.is_empty() => break Ok(()),
+                Ok(entries) => {
+                    let hidden = hidden_of(ctx, &*directory, &entries).await?;
+                    for (at, entry) in entries.into_iter().enumerate() {
+                        let is_hidden = hidden.as_ref().is_some_and(|hidden| hidden[at]);
+                        ahead.push_back((followed(ctx, open, entry).await, is_hidden));
+                    }
+                    continue;
+                }
+                Err(error) => break Err(error),
+            }
+        };
+        compared += COMPARED_PER_NAME + entry.name.len() * search.pattern.len();
+        if *is_hidden || !is_meant(&search.pattern, &entry.name) {
+            search.last_name = Some(entry.name.clone());
+            ahead.pop_front();
+            continue;
+        }
+        if !listing.push(&describe(entry, class)) {
+            break if listing.is_empty() { Err(NtStatus::BUFFER_OVERFLOW.into()) } else { Ok(()) };
+        }
+        search.last_name = Some(entry.name.clone());
+        ahead.pop_front();
+        if single {
+            break Ok(());
+        }
+    };
+    directory.leave().await?;
+    search.end &= ahead.is_empty();
+    filled.map(|()| listing)
+}
+
+/// Tells for each entry whether the share hides it from the user, who may not read it. None if the share hides nothing.
+/// Administrators see everything, because they may back up everything.
+async fn hidden_of(
+    ctx: &RequestContext,
+    directory: &dyn VfsFile,
+    entries: &[Entry],
+) -> Result<Option<Vec<bool>>, Failure> {
+    let token = ctx.session.token();
+    if !ctx.tree.settings.hide_unreadable || token.is_administrator() {
+        return Ok(None);
+    }
+    let is_dots = |entry: &Entry| matches!(&*entry.name, "." | "..");
+    let names = entries.iter().map(|entry| entry.name.clone()).collect();
+    let kept = directory.entries_security(names).await?;
+    let is_hidden = |(entry, kept): (&Entry, VfsResult<Option<Bytes>>)| {
+        let descriptor = kept.ok().and_then(|kept| access::kept(kept.as_ref()).ok());
+        let may_read = descriptor.is_some_and(|it| access::granted(&it, token).contains(READ));
+        !is_dots(entry) && !may_read
+    };
+    Ok(Some(entries.iter().zip(kept).map(is_hidden).collect()))
+}
+
+/// Replaces a link by what it leads to, if the server follows links on this share. A link that
+/// leads out of the share, or nowhere, is listed itself, so that it can be deleted.
+async fn followed(ctx: &RequestContext, open: &LocalOpen, entry: Entry) -> Entry {
+    if !ctx.tree.settings.follow_links || entry.stat.kind != FileKind::Symlink {
+        return entry;
+    }
+    let dir = open.state.lock().place.path.clone();
+    let led_to = links::led_to(&ctx.tree, ctx.node.issuer(), &dir, &entry).await;
+    led_to.unwrap_or(entry)
+}
+
+/// Reads the next entries, about `most`; none at the end. `.` and `..` come first, and both
+/// describe this directory.
+async fn read_ahead(
+    directory: &dyn VfsFile,
+    search: &mut SearchState,
+    most: usize,
+) -> Result<Vec<Entry>, Failure> {
+    if search.end {
+        return Ok(Vec::new());
+    }
+    if check_name(&search.pattern).is_ok() {
+        // A pattern without wildcards means one name. Clients query many files in this way, so it
+        // has to be fast in a large folder, too.
+        search.end = true;
+        return match search.last_name {
+            Some(_) => Ok(Vec::new()),
+            None => Ok(Vec::from_iter(directory.find(&search.pattern).await?)),
+        };
+    }
+    let dots = match search.last_name.as_deref() {
+        None => &[".", ".."][..],
+        Some(".") => &[".."][..],
+        Some(_) => &[][..],
+    };
+    if !dots.is_empty() {
+        let stat = directory.stat().await?;
+        let extended = directory.extended_attributes().await?;
+        let ea_size = ea_size(extended.iter().map(|(name, value)| (name.len(), value.len())));
+        let dots = dots.iter().map(|name| Entry { name: (*name).to_owned(), stat, ea_size });
+        return Ok(dots.collect());
+    }
+    let after = search.last_name.as_deref().filter(|name| !matches!(*name, "." | ".."));
+    let batch =
+        directory.list_filtered(after, most, &NameFilter::of_pattern(&search.pattern)).await?;
+    search.end = batch.end;
+    Ok(batch.entries)
+}
+
+/// [MS-FSA] 2.1.5.6.3: a pattern can match the long or the short name. The short name only counts
+/// for a pattern with a tilde. Its other characters are generated, and a user who deletes `*x*`
+/// does not mean them.
+fn is_meant(pattern: &str, name: &str) -> bool {
+    wildcard::matches(pattern, &foreign_names::told(name))
+        || (pattern.contains('~')
+            && short_name(name).is_some_and(|short| wildcard::matches(pattern, &short)))
+}
+
+fn describe(entry: &Entry, class: DirectoryClass) -> DirectoryEntry {
+    let stat: &FileStat = &entry.stat;
+    let short = if class.has_short_name() { short_name(&entry.name) } else { None };
+    let tag = stat.reparse_tag;
+    DirectoryEntry {
+        name: foreign_names::told(&entry.name).into_owned(),
+        short_name: short.unwrap_or_default(),
+        creation_time: stat.times.creation,
+        last_access_time: stat.times.access,
+        last_write_time: stat.times.write,
+        change_time: stat.times.change,
+        end_of_file: stat.len,
+        allocation_size: stat.allocated,
+        attributes: stat.attributes,
+        // [MS-FSCC] 2.4.8: for a reparse point this field contains its tag.
+        ea_size: if tag == ReparseTag::NONE { entry.ea_size } else { tag.0 },
+        reparse_tag: tag.0,
+        file_id: u128::from(stat.index_number()),
+        ..DirectoryEntry::default()
+    }
+}
+
+/// Records the position of a listing, which moves with a persistent open. This is where a response
+/// began, because the response may never arrive. So a client that moves may get its last entries
+/// again, but misses none.
+///
+/// `last_name` is the last name before that response. At the beginning it is empty, which is only
+/// recorded if another position may have been.
+fn note_position(ctx: &RequestContext, open: &LocalOpen, pattern: String, last_name: String) {
+    if !matches!(open.durability, Durability::Persistent { .. }) {
+        return;
+    }
+    let command = Command::NoteSearch { open: open.open, pattern, last_name };
+    let cluster = Arc::clone(&ctx.node.cluster);
+    tokio::spawn(async move {
+        if let Err(error) = cluster.submit(command).await {
+            tracing::debug!(%error, "cannot record the position of a directory listing");
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// All texts of `alphabet` with one to `length` characters.
+    fn texts(alphabet: &str, length: usize) -> Vec<String> {
+        let mut all = Vec::new();
+        let mut longest = vec![String::new()];
+        for _ in 0..length {
+            let extended = |text: String| alphabet.chars().map(move |c| format!("{text}{c}"));
+            longest = longest.into_iter().flat_map(extended).collect();
+            all.extend(longest.iter().cloned());
+        }
+        all
+    }
+
+    #[test]
+    fn the_filter_of_a_pattern_accepts_every_name_that_the_pattern_matches() {
+        let mut names = texts("aB.", 4);
+        names.extend(["Annual report.b", "a:b", "äb"].map(str::to_owned));
+        let mut patterns = texts("Ab.*?<>\"", 4);
+        patterns.extend(["*~*.B", "?\u{F022}*", "*\u{F029}", "Ä*"].map(str::to_owned));
+        for pattern in &patterns {
+            let filter = NameFilter::of_pattern(pattern);
+            for name in names.iter().filter(|name| !filter.accepts(name)) {
+                assert!(!is_meant(pattern, name), "{pattern:?} matches {name:?}");
+            }
+        }
+    }
+}

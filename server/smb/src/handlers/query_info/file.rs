@@ -1,0 +1,224 @@
+//! Information about a file, by information class.
+
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::LocalOpen;
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass as Class;
+use holdfast_proto::info::file::*;
+use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
+use holdfast_proto::types::{AccessMask, Dialect};
+use holdfast_vfs::foreign_names;
+use holdfast_vfs::short_names::short_name;
+use holdfast_vfs::{FileStat, StreamInfo, VfsFile, ea_size, is_stream};
+
+use super::{Answer, extended_attributes, fit, serial_number};
+use crate::handlers::create::links;
+use crate::handlers::set_info::open_mode;
+
+/// True if the file's [`Entry`](holdfast_vfs::Entry) has all that the request asks for.
+pub fn is_answered_by_entry(request: &QueryInfoRequest) -> bool {
+    request.info_type == InfoType::FILE
+        && !matches!(Class(request.file_info_class), Class::FULL_EA | Class::STREAM)
+}
+
+pub(super) async fn answer(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    file: &dyn VfsFile,
+    request: &QueryInfoRequest,
+) -> Result<Answer, Failure> {
+    let class = Class(request.file_info_class);
+    check_access(class, open)?;
+    let stat = file.stat().await?;
+    let ea_size = match class {
+        Class::FULL_EA => return extended_attributes::answer(open, file, request).await,
+        Class::STREAM => return fit(&streams(file).await?, request),
+        Class::EA | Class::ALL_INFORMATION => read_ea_size(file).await?,
+        _ => 0,
+    };
+    answer_from_entry(ctx, open, stat, ea_size, request).await
+}
+
+/// Answers a request for which [`is_answered_by_entry`] is true.
+pub(super) async fn answer_from_entry(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    stat: FileStat,
+    ea_size: u32,
+    request: &QueryInfoRequest,
+) -> Result<Answer, Failure> {
+    let class = Class(request.file_info_class);
+    check_access(class, open)?;
+    let stat = links::as_told(&ctx.tree, ctx.node.issuer(), open, stat).await;
+    let ea = FileEaInformation { ea_size };
+    match class {
+        Class::BASIC => fit(&basic(&stat), request),
+        Class::STANDARD => fit(&standard(ctx, open, &stat), request),
+        Class::INTERNAL => fit(&internal(&stat), request),
+        Class::EA => fit(&ea, request),
+        Class::ACCESS => fit(&FileAccessInformation { access: open.access }, request),
+        Class::POSITION => fit(&position(open), request),
+        Class::MODE => fit(&mode(open), request),
+        Class::ALIGNMENT => fit(&FileAlignmentInformation::default(), request),
+        Class::ALL_INFORMATION => fit(&all(ctx, open, &stat, ea), request),
+        Class::ALTERNATE_NAME => fit(&alternate_name(ctx, open)?, request),
+        // 3.3.5.20.1: earlier dialects do not have this class.
+        Class::NORMALIZED_NAME if !speaks_3_1_1(ctx) => Err(NtStatus::NOT_SUPPORTED.into()),
+        Class::NORMALIZED_NAME => fit(&FileNameInformation { name: name(ctx, open) }, request),
+        Class::COMPRESSION => fit(&compression(&stat), request),
+        Class::NETWORK_OPEN => fit(&network_open(&stat), request),
+        Class::ATTRIBUTE_TAG => fit(&attribute_tag(&stat), request),
+        Class::ID => fit(&id(ctx, &stat), request),
+        class if Class::ALL.contains(&class) => Err(NtStatus::NOT_SUPPORTED.into()),
+        _ => Err(NtStatus::INVALID_INFO_CLASS.into()),
+    }
+}
+
+fn speaks_3_1_1(ctx: &RequestContext) -> bool {
+    let negotiated = ctx.connection.negotiated();
+    negotiated.is_some_and(|negotiated| negotiated.dialect == Dialect::SMB_3_1_1)
+}
+
+/// [MS-FSA] 2.1.5.12: the access that a class needs.
+fn check_access(class: Class, open: &LocalOpen) -> Result<(), NtStatus> {
+    let needed = match class {
+        Class::BASIC | Class::ALL_INFORMATION | Class::NETWORK_OPEN | Class::ATTRIBUTE_TAG => {
+            AccessMask::READ_ATTRIBUTES
+        }
+        Class::FULL_EA => AccessMask::READ_EA,
+        _ => AccessMask::NONE,
+    };
+    if open.access.contains(needed) { Ok(()) } else { Err(NtStatus::ACCESS_DENIED) }
+}
+
+fn basic(stat: &FileStat) -> FileBasicInformation {
+    FileBasicInformation {
+        creation_time: stat.times.creation,
+        last_access_time: stat.times.access,
+        last_write_time: stat.times.write,
+        change_time: stat.times.change,
+        attributes: stat.attributes,
+    }
+}
+
+fn standard(ctx: &RequestContext, open: &LocalOpen, stat: &FileStat) -> FileStandardInformation {
+    let state = ctx.node.cluster.state();
+    let open_at = state.open_at(open.open);
+    let is_deleted = open_at.is_some_and(|found| state.is_deleted_at(open.file, &found.place));
+    // A stream has the links of its file ([MS-FSA] 2.1.5.12.27).
+    let file = open_at
+        .filter(|found| found.place.is_stream())
+        .map_or(open.file, |found| found.place.parent);
+    let deleted = state.file(file).map_or(0, |file| file.deleted_names());
+    // POSIX also counts "." and the ".." of each subdirectory.
+    let links = if open.directory { 1 } else { stat.links };
+    let number_of_links = links.saturating_sub(deleted);
+    let delete_pending = is_deleted || number_of_links == 0;
+    FileStandardInformation {
+        allocation_size: stat.allocated,
+        end_of_file: stat.len,
+        number_of_links,
+        delete_pending,
+        directory: open.directory,
+    }
+}
+
+fn internal(stat: &FileStat) -> FileInternalInformation {
+    FileInternalInformation { index_number: stat.index_number() }
+}
+
+async fn read_ea_size(file: &dyn VfsFile) -> Result<u32, Failure> {
+    let attributes = file.extended_attributes().await?;
+    let lengths = attributes.iter().map(|(name, value)| (name.len(), value.len()));
+    Ok(ea_size(lengths))
+}
+
+fn position(open: &LocalOpen) -> FilePositionInformation {
+    FilePositionInformation { current_byte_offset: open.state.lock().position as i64 }
+}
+
+fn mode(open: &LocalOpen) -> FileModeInformation {
+    FileModeInformation { mode: open_mode::of(open).bits() }
+}
+
+fn all(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    stat: &FileStat,
+    ea: FileEaInformation,
+) -> FileAllInformation {
+    FileAllInformation {
+        basic: basic(stat),
+        standard: standard(ctx, open, stat),
+        internal: internal(stat),
+        ea,
+        access: FileAccessInformation { access: open.access },
+        position: position(open),
+        mode: mode(open),
+        alignment: FileAlignmentInformation::default(),
+        name: FileNameInformation { name: format!("\\{}", name(ctx, open)) },
+    }
+}
+
+/// The path below the share as clients get it, with backslashes between components.
+fn name(ctx: &RequestContext, open: &LocalOpen) -> String {
+    foreign_names::client_path(&path(ctx, open))
+}
+
+/// The path below the share as the storage spells it. Read from the replicated state, because the
+/// file may have been renamed through another open.
+fn path(ctx: &RequestContext, open: &LocalOpen) -> String {
+    let state = ctx.node.cluster.state();
+    let path = match state.open_at(open.open) {
+        Some(found) => state.told_path(found).to_owned(),
+        None => open.state.lock().place.path.clone(),
+    };
+    let root = open.root.as_str();
+    let below = path.strip_prefix(root).unwrap_or(&path);
+    below.trim_start_matches('/').to_owned()
+}
+
+/// The 8.3 name of the file, whichever of its streams is open. A share's own directory has none.
+fn alternate_name(ctx: &RequestContext, open: &LocalOpen) -> Result<FileNameInformation, NtStatus> {
+    let path = path(ctx, open);
+    let name = path.rsplit('/').find(|name| !is_stream(name)).filter(|name| !name.is_empty());
+    let name = name.ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    Ok(FileNameInformation { name: short_name(name).unwrap_or_else(|| name.to_ascii_uppercase()) })
+}
+
+/// Lists all streams of the file, whichever of them is open.
+async fn streams(file: &dyn VfsFile) -> Result<FileStreamInformation, Failure> {
+    let entry = |stream: StreamInfo| StreamEntry {
+        name: format!("{}:$DATA", stream.name),
+        size: stream.len,
+        allocation_size: stream.allocated,
+    };
+    Ok(FileStreamInformation(file.streams().await?.into_iter().map(entry).collect()))
+}
+
+fn compression(stat: &FileStat) -> FileCompressionInformation {
+    FileCompressionInformation { compressed_file_size: stat.len, ..Default::default() }
+}
+
+fn network_open(stat: &FileStat) -> FileNetworkOpenInformation {
+    FileNetworkOpenInformation {
+        creation_time: stat.times.creation,
+        last_access_time: stat.times.access,
+        last_write_time: stat.times.write,
+        change_time: stat.times.change,
+        allocation_size: stat.allocated,
+        end_of_file: stat.len,
+        attributes: stat.attributes,
+    }
+}
+
+fn attribute_tag(stat: &FileStat) -> FileAttributeTagInformation {
+    FileAttributeTagInformation { attributes: stat.attributes, reparse_tag: stat.reparse_tag.0 }
+}
+
+fn id(ctx: &RequestContext, stat: &FileStat) -> FileIdInformation {
+    let mut file_id = [0; 16];
+    file_id[..8].copy_from_slice(&stat.index_number().to_le_bytes());
+    let volume_serial_number = serial_number(ctx, stat.key.volume).into();
+    FileIdInformation { volume_serial_number, file_id }
+}

@@ -1,0 +1,113 @@
+//! The last step of a logon: derives the keys, records the session in the log, and adds it to the
+//! tables.
+
+use std::sync::Arc;
+
+use holdfast_cluster::command::{Command, EndHow};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_node::Node;
+use holdfast_node::active_work::WorkItem;
+use holdfast_node::auth::UnixIds;
+use holdfast_node::connection::Channel;
+use holdfast_node::framing::{SecurityTerms, SessionSecurity};
+use holdfast_node::request::{ConnectionContext, Failure};
+use holdfast_node::session::{Session, end_session, end_unserved_session};
+use holdfast_proto::NtStatus;
+use holdfast_proto::crypto::{PreauthHash, SessionKeys};
+use holdfast_proto::types::{SessionId, Sid};
+use tracing::{info, warn};
+
+use super::LoggedOn;
+use crate::handlers::audit;
+
+/// Records the session in the log, and then adds it to this node's tables.
+pub(super) async fn log_on(
+    context: &ConnectionContext,
+    id: SessionId,
+    logged_on: LoggedOn,
+    preauth: &PreauthHash,
+) -> Result<SecurityTerms, Failure> {
+    let (node, connection) = (&context.node, &context.connection);
+    let negotiated = connection.negotiated().ok_or(NtStatus::INVALID_PARAMETER)?;
+    let must_encrypt = must_encrypt(node);
+    let terms = SecurityTerms {
+        dialect: negotiated.dialect,
+        signing: negotiated.signing,
+        cipher: negotiated.cipher,
+        // The specification would not report this if clients without encryption are accepted
+        // (3.3.5.5.3).
+        encrypt_data: must_encrypt && negotiated.cipher.is_some(),
+    };
+    if must_encrypt && !terms.encrypt_data && node.cluster.state().rejects_unencrypted() {
+        // 3.3.5.5: clients without encryption are refused.
+        info!(peer = %connection.peer, client = %connection.client_guid(), user = %logged_on.user.name,
+            dialect = %negotiated.dialect,
+            "logon refused: the cluster demands encryption, and the client offers no cipher");
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    let schedule = negotiated.key_schedule(preauth);
+    let keys = SessionKeys::derive(logged_on.verified.session_key, schedule, terms.cipher);
+    let security = Arc::new(SessionSecurity::new(id, terms, &keys));
+    let unix_sids = unix_sids(context, &logged_on.user.name).await?;
+    // Recorded, so that a node that takes over a floating address can notify the clients that were
+    // connected through it.
+    let life = node.cluster.life();
+    let state = node.cluster.state();
+    let path = connection.path.filter(|path| state.holder_of(path.address) == Some(life));
+    let command = Command::LogOn {
+        life,
+        session: id,
+        user: logged_on.user.name.clone(),
+        client_guid: negotiated.client_guid,
+        dialect: negotiated.dialect.0,
+        path,
+        domain_sid: logged_on.user.domain_sid().cloned(),
+    };
+    let _held = node.active_work.claim(WorkItem::Session(id)).await;
+    match node.cluster.submit(command).await {
+        Ok(Outcome::Refused(refusal)) => return Err(refusal.into()),
+        Ok(_) => {}
+        Err(error) => {
+            // The session may be in the log all the same. It must not stay there, because no node
+            // serves it.
+            tokio::spawn(end_unserved_session(node.clone(), id));
+            return Err(error.into());
+        }
+    }
+    let mut user = logged_on.user;
+    user.groups.extend(unix_sids);
+    let session = Session::new(id, user, node.clock.boot(), security.clone(), connection);
+    let session = Arc::new(session);
+    let channel = Channel { session: session.clone(), security };
+    let kept = node.sessions.insert(session.clone()) && connection.add_session(channel);
+    if !kept {
+        end_session(node, &session, EndHow::ConnectionLost).await;
+        return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
+    }
+    connection.core(|core| core.set_authenticated());
+    info!(peer = %connection.peer, client = %connection.client_guid(), session = %id,
+        user = %session.user, dialect = %negotiated.dialect, "logged on");
+    audit::note_logon(node, &session.user, &connection.peer, None);
+    Ok(terms)
+}
+
+/// The SIDs of the user's Unix ids. The logon is refused if the host cannot tell whether the user has any.
+pub(super) async fn unix_sids(
+    context: &ConnectionContext,
+    user: &str,
+) -> Result<Vec<Sid>, Failure> {
+    let peer = &context.connection.peer;
+    match context.node.unix_ids(user).await {
+        Ok(ids) => Ok(ids.iter().flat_map(UnixIds::sids).collect()),
+        Err(error) => {
+            warn!(%peer, user, %error, "logon refused");
+            audit::note_logon(&context.node, user, peer, Some(error.to_string()));
+            Err(NtStatus::NO_LOGON_SERVERS.into())
+        }
+    }
+}
+
+/// EncryptData of the cluster ([MS-SMB2] 3.3.1.5).
+fn must_encrypt(node: &Node) -> bool {
+    node.cluster.state().cluster().is_some_and(|cluster| cluster.encrypt_data)
+}

@@ -1,0 +1,247 @@
+//! SESSION_SETUP ([MS-SMB2] 3.3.5.5): exchanges tokens until the user is known. Then it creates a
+//! session, or continues an existing one.
+//!
+//! LOGON_FAILURE is the answer to a wrong password, and to nothing else. If there is no leader, the
+//! connection is closed, so that the client tries another node.
+
+mod bind;
+mod log_on;
+mod previous;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_cluster::command::EndHow;
+use holdfast_node::auth::{Acceptor, AuthError, Step};
+use holdfast_node::connection::Parked;
+use holdfast_node::framing::{Misuse, SecurityTerms};
+use holdfast_node::limits;
+use holdfast_node::logon::{self, LoggedOn};
+use holdfast_node::request::{ConnectionContext, Failure, Given, HandlerResult, Reply};
+use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::session::{Session, end_session};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::negotiate::SecurityMode;
+use holdfast_proto::msg::session_setup::{SessionFlags, SessionSetupFlags};
+use holdfast_proto::msg::{SessionSetupRequest, SessionSetupResponse};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::SessionId;
+use tracing::{info, warn};
+
+use crate::handlers::audit;
+
+/// Maximum length of a user name in the log, if its logon has failed.
+const USER_TOLD_MAX: usize = 64;
+
+/// Purpose of an authentication.
+enum Purpose {
+    /// Create a new session.
+    LogOn,
+    /// Reauthenticate the user of a session on this connection (3.3.5.5.2).
+    Reauthenticate(Arc<Session>),
+    /// Join the session of another connection.
+    Bind(Arc<Session>),
+}
+
+/// Processes one token of a logon, a reauthentication or a binding.
+pub async fn handle(context: ConnectionContext, request: SessionSetupRequest) -> HandlerResult {
+    let purpose = purpose(&context, &request).await?;
+    let identity = ServerIdentity::of(&context.node.cluster.state()).ok_or(Failure::NotReady)?;
+    let (id, mut acceptor) = begin(&context, &purpose)?;
+    let node = &context.node;
+    match logon::step(node, &identity, &mut acceptor, &request.security_buffer).await? {
+        Ok(Step::Continue(token)) => Ok(continue_exchange(&context, &purpose, id, acceptor, token)),
+        Ok(Step::Retry(error, token)) => {
+            note_refusal(&context, "", &error).await?;
+            Ok(continue_exchange(&context, &purpose, id, acceptor, token))
+        }
+        Ok(Step::Claim(claim)) => match logon::judge(node, &identity, &claim).await? {
+            Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
+            Err(error) => fail(&context, &purpose, id, claim.user(), &error).await,
+        },
+        Ok(Step::Proven(ticket, token)) => {
+            match logon::judge_ticket(node, &identity, &ticket, &token).await? {
+                Ok(logged_on) => complete(&context, purpose, id, logged_on, &request).await,
+                Err(error) => fail(&context, &purpose, id, &ticket.client, &error).await,
+            }
+        }
+        Ok(Step::Ticket(_)) => fail(&context, &purpose, id, "", &AuthError::OutOfOrder).await,
+        Ok(Step::Nobody(token)) => match &purpose {
+            Purpose::Reauthenticate(session) => {
+                session.set_nobody(true);
+                Ok(success(id, flags_of(session.security.terms()), token))
+            }
+            Purpose::LogOn | Purpose::Bind(_) => {
+                fail(&context, &purpose, id, "", &AuthError::Anonymous).await
+            }
+        },
+        Err(error) => fail(&context, &purpose, id, "", &error).await,
+    }
+}
+
+async fn purpose(
+    context: &ConnectionContext,
+    request: &SessionSetupRequest,
+) -> Result<Purpose, Failure> {
+    if request.flags.contains(SessionSetupFlags::BINDING) {
+        return Ok(Purpose::Bind(bind::admit(context).await?));
+    }
+    let Some(session) = &context.session else { return Ok(Purpose::LogOn) };
+    if !context.info.signed && !context.info.encrypted {
+        // A failed reauthentication ends the session, so an attacker must not be able to cause one.
+        context.connection.note_misuse(Opcode::SESSION_SETUP, Misuse::Unsigned);
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    Ok(Purpose::Reauthenticate(session.clone()))
+}
+
+/// Finds the authentication that the token belongs to, or begins a new one.
+fn begin(context: &ConnectionContext, purpose: &Purpose) -> Result<(SessionId, Acceptor), Failure> {
+    let connection = &context.connection;
+    let asked = context.session_id;
+    if let Some(parked) = connection.take_exchange(asked) {
+        if parked.binds != matches!(purpose, Purpose::Bind(_)) {
+            connection.core(|core| core.end_exchange(asked));
+            return Err(NtStatus::USER_SESSION_DELETED.into());
+        }
+        connection.core(|core| core.note_setup_request(asked, false, &context.message));
+        return Ok((asked, parked.acceptor));
+    }
+    let (id, fresh) = match purpose {
+        Purpose::LogOn if asked == SessionId(0) => (context.node.next_session_id(), true),
+        Purpose::LogOn => return Err(NtStatus::USER_SESSION_DELETED.into()),
+        // A reauthenticated session keeps its keys, so no hash chain is needed.
+        Purpose::Reauthenticate(_) => (asked, false),
+        Purpose::Bind(_) => (asked, true),
+    };
+    connection.forget_abandoned_exchanges(context.node.clock.boot());
+    if connection.is_full_of_sessions() {
+        return Err(NtStatus::INSUFFICIENT_RESOURCES.into());
+    }
+    connection.core(|core| core.note_setup_request(id, fresh, &context.message));
+    Ok((id, Acceptor::default()))
+}
+
+/// Keeps an authentication until the client has answered this token.
+fn continue_exchange(
+    context: &ConnectionContext,
+    purpose: &Purpose,
+    id: SessionId,
+    acceptor: Acceptor,
+    token: Vec<u8>,
+) -> Reply {
+    let binds = matches!(purpose, Purpose::Bind(_));
+    let since = context.node.clock.boot();
+    context.connection.park_exchange(id, Parked { acceptor, binds, since });
+    success(id, SessionFlags::NONE, token).with_status(NtStatus::MORE_PROCESSING_REQUIRED)
+}
+
+/// Continues a session with the groups and the lifetime of a new authentication (3.3.5.5.2).
+async fn reauthenticate(
+    context: &ConnectionContext,
+    session: &Arc<Session>,
+    LoggedOn { mut user, verified }: LoggedOn,
+) -> HandlerResult {
+    let node = &context.node;
+    let peer = &context.connection.peer;
+    if !session.is_of(&user) {
+        warn!(%peer, session = %session.id, user = %user.name,
+            "ending a session: another user has authenticated on it");
+        end_session(node, session, EndHow::Closed).await;
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    user.groups.extend(log_on::unix_sids(context, &user.name).await?);
+    if session.renew(user).is_err() {
+        // Durable opens survive this, and the client reclaims them in a new session.
+        warn!(%peer, session = %session.id, user = %session.user,
+            "ending a session: the groups of its user have changed too often");
+        end_session(node, session, EndHow::ConnectionLost).await;
+        return Err(NtStatus::USER_SESSION_DELETED.into());
+    }
+    Ok(success(session.id, flags_of(session.security.terms()), verified.token))
+}
+
+async fn complete(
+    context: &ConnectionContext,
+    purpose: Purpose,
+    id: SessionId,
+    logged_on: LoggedOn,
+    request: &SessionSetupRequest,
+) -> HandlerResult {
+    if let Purpose::Reauthenticate(session) = &purpose {
+        return reauthenticate(context, session, logged_on).await;
+    }
+    let preauth = context.connection.core(|core| core.end_exchange(id));
+    let preauth = preauth.ok_or(NtStatus::USER_SESSION_DELETED)?;
+    if let Purpose::Bind(session) = &purpose {
+        return bind::complete(context, session, logged_on, &preauth).await;
+    }
+    previous::replace(context, &logged_on.user, id, request.previous_session_id).await?;
+    let token = logged_on.verified.token.clone();
+    // Every client with Kerberos can sign. Without a signature, a copy of its ticket would suffice.
+    let must_sign = logged_on.user.expires.is_some()
+        || request.security_mode.contains(SecurityMode::SIGNING_REQUIRED);
+    let terms = log_on::log_on(context, id, logged_on, &preauth).await?;
+    if must_sign && let Some(session) = context.connection.session(id) {
+        session.signing.note_signed();
+    }
+    Ok(success(id, flags_of(terms), token))
+}
+
+fn flags_of(terms: SecurityTerms) -> SessionFlags {
+    if terms.encrypt_data { SessionFlags::ENCRYPT_DATA } else { SessionFlags::NONE }
+}
+
+fn success(id: SessionId, flags: SessionFlags, token: Vec<u8>) -> Reply {
+    Reply::success(response(flags, token)).giving(Given::Session(id))
+}
+
+fn response(session_flags: SessionFlags, token: Vec<u8>) -> SessionSetupResponse {
+    SessionSetupResponse { session_flags, security_buffer: Bytes::from(token) }
+}
+
+/// Answers a failed logon.
+async fn fail(
+    context: &ConnectionContext,
+    purpose: &Purpose,
+    id: SessionId,
+    user: &str,
+    error: &AuthError,
+) -> HandlerResult {
+    context.connection.core(|core| core.end_exchange(id));
+    // 3.3.5.5.3: a failed reauthentication ends the session and its opens. A replay must not be able to do that.
+    if let Purpose::Reauthenticate(session) = purpose
+        && !error.is_of_replay_cache()
+    {
+        end_session(&context.node, session, EndHow::Closed).await;
+    }
+    note_refusal(context, user, error).await?;
+    Err(match error {
+        AuthError::ReplayCacheFull => NtStatus::INSUFFICIENT_RESOURCES.into(),
+        _ if error.is_malformed() => NtStatus::INVALID_PARAMETER.into(),
+        _ => NtStatus::LOGON_FAILURE.into(),
+    })
+}
+
+/// Logs a refused token. Each further one delays the response longer, and finally the connection is closed.
+async fn note_refusal(
+    context: &ConnectionContext,
+    user: &str,
+    error: &AuthError,
+) -> Result<(), Failure> {
+    let connection = &context.connection;
+    let failures = connection.note_logon_failure();
+    // Longer names are cut, so that a stranger cannot fill the log.
+    let user: String = user.chars().take(USER_TOLD_MAX).collect();
+    info!(peer = %connection.peer, client = %connection.client_guid(), user, %error, failures,
+        "logon refused");
+    audit::note_logon(&context.node, &user, &connection.peer, Some(error.to_string()));
+    // Other users who are logged on here must not suffer from one who mistypes a password.
+    if failures >= limits::LOGON_FAILURES_MAX && connection.sessions().is_empty() {
+        return Err(Failure::Disconnect("too many failed logons"));
+    }
+    let doublings = failures.saturating_sub(1).min(8);
+    let delay = (limits::LOGON_DELAY * (1 << doublings)).min(limits::LOGON_DELAY_MAX);
+    tokio::time::sleep(delay).await;
+    Ok(())
+}

@@ -1,0 +1,358 @@
+//! FileRenameInformation and FileLinkInformation ([MS-FSCC] 2.4.37.2, 2.4.21.2). Both names are
+//! reserved in the log, the storage carries the step out, and the log records its end.
+//!
+//! A file whose name is given to another one stays usable through existing opens, if they share
+//! deletion. If they do not, the client gets SHARING_VIOLATION, never ACCESS_DENIED or a collision.
+//! After those, Linux removes the file and tries again.
+
+use std::pin::pin;
+
+use futures::future::{Either, select};
+use holdfast_cluster::command::{Command, Place};
+use holdfast_cluster::outcome::{Outcome, Refusal};
+use holdfast_cluster::version::RENAME_MOVES_OWN_OPENS;
+use holdfast_node::caching::break_wait;
+use holdfast_node::opens::descriptors;
+use holdfast_node::opens::gate::Io;
+use holdfast_node::request::submit::{Settled, settle};
+use holdfast_node::request::{Failure, RequestContext};
+use holdfast_node::session::{Asked, LocalOpen};
+use holdfast_node::{duties, places};
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::file::{FileLinkInformation, FileRenameInformation};
+use holdfast_proto::types::{AccessMask, CompletionFilter, FileKey, FileTime};
+use holdfast_vfs::name_rules::NAMELESS;
+use holdfast_vfs::{FileKind, SetTimes, VfsError};
+use tracing::debug;
+
+use super::need;
+use crate::handlers::create::open_path::check_share_addition;
+use crate::handlers::create::rights::Rights;
+use crate::handlers::create::{links, name};
+
+/// State machine version from which on a file may have several names.
+const LINKS_SINCE: u32 = 4;
+
+/// How often a name that keeps changing is looked up.
+const LOOKS_MAX: usize = 16;
+
+/// Whether the new name replaces the old one, or is added to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gives {
+    Name,
+    Link,
+}
+
+/// Renames the file.
+pub(super) async fn rename(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    information: FileRenameInformation,
+) -> Result<(), Failure> {
+    need(open, AccessMask::DELETE)?;
+    if open.file == ctx.tree.root.key {
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    set(ctx, open, information, Gives::Name).await
+}
+
+/// Adds a name to the file ([MS-FSA] 2.1.5.15.8).
+pub(super) async fn link(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    information: FileLinkInformation,
+) -> Result<(), Failure> {
+    check_share_addition(&ctx.tree)?;
+    if open.directory {
+        return Err(NtStatus::FILE_IS_A_DIRECTORY.into());
+    }
+    if open.state.lock().place.is_stream() {
+        return Err(NtStatus::INVALID_PARAMETER.into());
+    }
+    if ctx.node.cluster.state().version() < LINKS_SINCE {
+        return Err(NtStatus::NOT_SUPPORTED.into());
+    }
+    set(ctx, open, information, Gives::Link).await
+}
+
+async fn set(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    information: FileRenameInformation,
+    gives: Gives,
+) -> Result<(), Failure> {
+    if information.root_directory != 0 {
+        return Err(NtStatus::INVALID_PARAMETER.into());
+    }
+    let target = target(open, &information.name)?;
+    let mut asked = match &target {
+        Target::Path(path) => Some(ctx.session.new_names.ask(ctx.tree.root.key, path)),
+        Target::Stream(_) => None,
+    };
+    for _ in 0..LOOKS_MAX {
+        let look = match &target {
+            Target::Path(path) => look_up(ctx, open, path, information.replace_if_exists).await?,
+            Target::Stream(name) => {
+                let replaces = information.replace_if_exists;
+                match look_for_stream(ctx, open, name, replaces).await? {
+                    Some(look) => look,
+                    // The stream has that name already, except for its case.
+                    None => return Ok(()),
+                }
+            }
+        };
+        if gives == Gives::Link && look.is_same_file {
+            return match information.replace_if_exists {
+                true => Ok(()),
+                false => Err(NtStatus::OBJECT_NAME_COLLISION.into()),
+            };
+        }
+        let new = New { look, gives, replace_if_exists: information.replace_if_exists };
+        if attempt(ctx, open, new, &mut asked).await? {
+            return Ok(());
+        }
+    }
+    Err(NtStatus::FILE_NOT_AVAILABLE.into())
+}
+
+/// The new name of a file or a stream.
+enum Target {
+    Path(Vec<String>),
+    Stream(String),
+}
+
+/// Parses the new name. A stream can only be renamed within its file, to a name that begins with a
+/// colon.
+fn target(open: &LocalOpen, name: &str) -> Result<Target, NtStatus> {
+    let is_stream = open.state.lock().place.is_stream();
+    if name.starts_with(':') {
+        // A file's own data cannot be exchanged with a stream, although [MS-FSA] 2.1.5.15.12.1
+        // allows that.
+        let stream = name::stream(name)?.filter(|_| is_stream);
+        return stream.map(Target::Stream).ok_or(NtStatus::NOT_SUPPORTED);
+    }
+    if is_stream {
+        // Windows answers a path in this way.
+        return Err(NtStatus::SHARING_VIOLATION);
+    }
+    // Unlike CREATE, a rename may begin its name with a separator ([MS-FSCC] 2.4.37.2).
+    let components = name::components(name.strip_prefix('\\').unwrap_or(name))?;
+    match components.last() {
+        None => Err(NtStatus::INVALID_PARAMETER),
+        Some(last) if holdfast_vfs::is_stream(last) => Err(NtStatus::OBJECT_NAME_INVALID),
+        Some(_) => Ok(Target::Path(components)),
+    }
+}
+
+/// The place of the new name, and the file that is replaced if the name is taken.
+struct Look {
+    to: Place,
+    replace: Option<FileKey>,
+    /// The file has this name already, perhaps in another case.
+    is_same_file: bool,
+}
+
+async fn look_up(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    components: &[String],
+    replace_if_exists: bool,
+) -> Result<Look, Failure> {
+    let permit = ctx.node.gate.enter_to_look().await?;
+    let resolved = links::resolve_new_name(&ctx.tree, ctx.node.issuer(), components).await?;
+    drop(permit);
+    let rights = Rights::below(&resolved.security, ctx.session.token())?;
+    rights.check_addition(open.directory)?;
+    let is_own = resolved.leaf.as_ref().is_some_and(|leaf| {
+        // Another open may have renamed the file, and this node's replica may not show that yet.
+        let has_one_name = open.directory || leaf.stat.links == 1;
+        let found = places::child(&resolved.parent, &leaf.name);
+        let is_found = |own: &Place| found.parent == own.parent && found.folded() == own.folded();
+        let state = ctx.node.cluster.state();
+        leaf.stat.key == open.file
+            && (has_one_name || state.open_at(open.open).is_some_and(|own| is_found(&own.place)))
+    });
+    let name = match &resolved.leaf {
+        // The existing file may have been found by its short name. The new file gets the long one.
+        Some(leaf) if !is_own => &leaf.name,
+        // The new spelling is used, even if only its case differs from the old one.
+        _ => &resolved.name,
+    };
+    let to = places::child(&resolved.parent, name);
+    let replace = match &resolved.leaf {
+        Some(_) if is_own => None,
+        // The name is another hard link of the same file.
+        Some(leaf) if leaf.stat.key == open.file && replace_if_exists => None,
+        // A Linux client then removes the directory if it is empty, and tries again. Otherwise it
+        // reports that the directory exists.
+        Some(leaf) if open.directory && leaf.stat.kind == FileKind::Directory => {
+            return Err(NtStatus::OBJECT_NAME_COLLISION.into());
+        }
+        // [MS-FSA] 2.1.5.15.12: a rename cannot replace a directory, a read-only file, or a file
+        // that the user must not delete.
+        Some(leaf)
+            if replace_if_exists
+                && (leaf.stat.kind == FileKind::Directory
+                    || leaf.stat.is_read_only_file()
+                    || !rights.usable().contains(AccessMask::DELETE)) =>
+        {
+            return Err(NtStatus::ACCESS_DENIED.into());
+        }
+        Some(leaf) => Some(leaf.stat.key),
+        None => None,
+    };
+    let is_same_file = resolved.leaf.is_some_and(|leaf| leaf.stat.key == open.file);
+    Ok(Look { to, replace, is_same_file })
+}
+
+/// Looks the new name of a stream up. A stream can only be replaced if it is empty and not open.
+async fn look_for_stream(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    name: &str,
+    replace_if_exists: bool,
+) -> Result<Option<Look>, Failure> {
+    let place = open.state.lock().place.clone();
+    let file = places::parent_dir(&place)?;
+    let permit = ctx.node.gate.enter_to_look().await?;
+    let found = ctx.tree.volume.lookup(ctx.node.issuer(), &file, name).await?;
+    drop(permit);
+    let replace = match found.map(|found| found.stat) {
+        Some(stat) if stat.key == open.file => return Ok(None),
+        Some(stat) => {
+            let in_use = ctx.node.cluster.state().file(stat.key).is_some();
+            if replace_if_exists && (stat.len > 0 || in_use) {
+                return Err(NtStatus::INVALID_PARAMETER.into());
+            }
+            Some(stat.key)
+        }
+        None => None,
+    };
+    Ok(Some(Look { to: places::child(&file, name), replace, is_same_file: false }))
+}
+
+/// Gives the file the creation time of the one that had its new name a moment ago ([MS-FSA]
+/// 2.1.5.15.12). Not done if a file is replaced: that was never the same file.
+async fn take_over_creation(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    look: &Look,
+    creation: Option<FileTime>,
+) -> Result<(), Failure> {
+    if creation.is_none() || look.replace.is_some() {
+        return Ok(());
+    }
+    let file = descriptors::enter(&ctx.node, open, &Io::Other).await?;
+    let set = file.set_times(SetTimes { creation, ..SetTimes::default() }).await;
+    file.leave().await?;
+    if let Err(error) = set {
+        // The rename itself has succeeded.
+        debug!(name = look.to.name(), %error, "cannot set the creation time of a renamed file");
+    }
+    Ok(())
+}
+
+/// A name that is to be given to a file.
+struct New {
+    look: Look,
+    gives: Gives,
+    replace_if_exists: bool,
+}
+
+/// The place where a file stays while it is open after its name was given to another one. None for
+/// streams, and as long as not every node knows such places.
+async fn aside(ctx: &RequestContext, look: &Look) -> Result<Option<Place>, Failure> {
+    let is_known = ctx.node.cluster.state().version() >= LINKS_SINCE;
+    if look.replace.is_none() || look.to.is_stream() || !is_known {
+        return Ok(None);
+    }
+    let permit = ctx.node.gate.enter_to_look().await?;
+    let folder = ctx.tree.volume.folder_aside(ctx.node.issuer()).await?;
+    drop(permit);
+    // No watch must report this name, so the place has no ancestors.
+    Ok(Some(Place { ancestors: Vec::new(), ..places::child(&folder, NAMELESS) }))
+}
+
+/// True if the client's own opens beneath a directory move with it, instead of preventing its
+/// rename as [MS-FSA] 2.1.5.15.12 demands. macOS expects that: Time Machine renames its first backup
+/// while it has files open in it.
+fn moves_own_opens(ctx: &RequestContext, open: &LocalOpen) -> bool {
+    open.directory
+        && ctx.session.has_negotiated_aapl()
+        && ctx.node.cluster.state().version() >= RENAME_MOVES_OWN_OPENS
+}
+
+/// Makes one attempt. False if the name has to be looked up again.
+async fn attempt(
+    ctx: &RequestContext,
+    open: &LocalOpen,
+    New { look, gives, replace_if_exists }: New,
+    asked: &mut Option<Asked<'_>>,
+) -> Result<bool, Failure> {
+    if look.replace.is_some() && !replace_if_exists {
+        return Err(NtStatus::OBJECT_NAME_COLLISION.into());
+    }
+    let before = ctx.node.tunnel.creation(look.to.parent, look.to.name());
+    let command = Command::BeginRename {
+        open: open.open,
+        to: look.to.clone(),
+        replace: look.replace,
+        replace_if_exists,
+        aside: aside(ctx, &look).await?,
+        link: gives == Gives::Link,
+        moves_own_opens: moves_own_opens(ctx, open),
+    };
+    let settling = pin!(settle(&ctx.node, &ctx.pending, command));
+    // If the rename has to wait for other opens to be closed, lookups of the new name need not wait
+    // for it.
+    let waits = pin!(async {
+        ctx.pending.waiting().await;
+        break_wait::wait_for_handle_breaks(&ctx.node, open.file).await;
+        *asked = None;
+    });
+    let settled = match select(settling, waits).await {
+        Either::Left((settled, _)) => settled,
+        Either::Right(((), settling)) => settling.await,
+    };
+    match settled? {
+        Settled::Refused(Refusal::PlaceChanged) => return Ok(false),
+        // One of the two files, or something below it, is in use.
+        Settled::Refused(Refusal::AccessDenied) if look.replace.is_some() => {
+            return Err(NtStatus::SHARING_VIOLATION.into());
+        }
+        Settled::Refused(refusal) => return Err(refusal.into()),
+        Settled::Decided(Outcome::Begun { duty }) => match duties::run(&ctx.node, &duty).await {
+            Ok(()) => {
+                for dir in duty.dirs() {
+                    break_wait::wait_for_directory_breaks(&ctx.node, dir).await;
+                }
+            }
+            Err(VfsError::AlreadyExists) => return Ok(false),
+            // The directory of the new name, or the file that had that name, was moved since the lookup.
+            Err(VfsError::Replaced { expected, .. })
+                if expected == look.to.parent || Some(expected) == look.replace =>
+            {
+                return Ok(false);
+            }
+            // Clients then copy the file.
+            Err(VfsError::LeavesVolume) => return Err(NtStatus::NOT_SAME_DEVICE.into()),
+            Err(VfsError::AccessDenied) if look.replace.is_some() => {
+                return Err(NtStatus::SHARING_VIOLATION.into());
+            }
+            Err(error) => return Err(error.into()),
+        },
+        // The file has that name already.
+        Settled::Decided(_) => {}
+    }
+    if gives == Gives::Link {
+        return Ok(true);
+    }
+    if !open.directory && !look.to.is_stream() {
+        take_over_creation(ctx, open, &look, before).await?;
+        // A renamed file has to be archived again. Windows servers report both changes.
+        let changed = CompletionFilter::ATTRIBUTES | CompletionFilter::CREATION;
+        open.descriptor.note_changed(changed);
+    }
+    open.state.lock().place = look.to;
+    Ok(true)
+}

@@ -1,0 +1,228 @@
+//! TREE_CONNECT ([MS-SMB2] 3.3.5.7). If the request is signed, its signature was checked before.
+
+use std::sync::Arc;
+
+use holdfast_cluster::command::ShareSettings;
+use holdfast_node::Node;
+use holdfast_node::framing::Misuse;
+use holdfast_node::request::nt_status;
+use holdfast_node::request::{Failure, Given, HandlerResult, Reply, SessionContext};
+use holdfast_node::rpc::IPC_SHARE;
+use holdfast_node::session::{Tree, TreeConnect, audit_of, maximal_access};
+use holdfast_proto::NtStatus;
+use holdfast_proto::msg::tree_connect::{ShareCapabilities, ShareFlags, ShareType};
+use holdfast_proto::msg::{TreeConnectRequest, TreeConnectResponse};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{AccessMask, Dialect, ShareId};
+use holdfast_vfs::{DirRef, Vfs, VfsError, VolumePath};
+use tracing::{error, info};
+
+use crate::handlers::audit;
+
+/// The longest name of a share ([MS-FSCC] 2.1.6).
+const SHARE_NAME_MAX: usize = 80;
+
+/// Characters that a share's name must not contain, besides control characters ([MS-FSCC] 2.1.6).
+const SHARE_NAME_FORBIDS: &str = "\"\\/[]:|<>+=;,*?";
+
+/// The longest name of a server ([MS-SMB2] 2.2.9).
+const SERVER_NAME_MAX: usize = 255;
+
+/// Refuses unsigned requests if the share does not accept them, or if the client has signed before.
+fn check_signature(context: &SessionContext, accepts_unsigned: bool) -> Result<(), NtStatus> {
+    let protected = context.info.signed || context.info.encrypted;
+    if protected || accepts_unsigned && context.session.signing.accept_unsigned() {
+        return Ok(());
+    }
+    context.connection.note_misuse(Opcode::TREE_CONNECT, Misuse::Unsigned);
+    Err(NtStatus::ACCESS_DENIED)
+}
+
+/// Connects a session to a share.
+pub async fn handle(context: SessionContext, request: TreeConnectRequest) -> HandlerResult {
+    let name = share_name(&request.path)?;
+    if name.eq_ignore_ascii_case(IPC_SHARE) {
+        check_signature(&context, true)?;
+        return connect_ipc(&context);
+    }
+    let Found { id, settings, maximal_access, access_changed, audit } =
+        find_share(&context, name).await?;
+    check_signature(&context, settings.accept_unsigned)?;
+    if settings.encrypt
+        && !context.session.security.can_encrypt()
+        && context.node.cluster.state().rejects_unencrypted()
+    {
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    let (volume, root) = open_root(&context.node, &settings).await?;
+    let tree = context.session.insert_tree(|tree_id| {
+        TreeConnect::Disk(Arc::new(Tree {
+            id: tree_id,
+            share: id,
+            settings: settings.clone(),
+            maximal_access,
+            access_changed,
+            audit,
+            volume,
+            root,
+        }))
+    });
+    let tree = tree.map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
+    info!(session = %context.session.id, user = %context.session.user, share = %settings.name,
+        tree = tree.id(), "tree connected");
+    let available = context.node.cluster.state().is_available(&settings);
+    let dialect = context.session.security.terms().dialect;
+    let mut response = respond(&settings, dialect, available, maximal_access);
+    // Clients then register to be told when this node is lost.
+    if response.capabilities.contains(ShareCapabilities::CONTINUOUS_AVAILABILITY)
+        && context.node.witness.is_on()
+    {
+        response.capabilities |= ShareCapabilities::CLUSTER;
+    }
+    Ok(Reply::success(response).giving(Given::Tree(tree.id())))
+}
+
+/// The share's name in `\\server\share` (2.2.9). The server's name may be any alias.
+fn share_name(path: &str) -> Result<&str, NtStatus> {
+    let rest = path.strip_prefix(r"\\").ok_or(NtStatus::INVALID_PARAMETER)?;
+    let (server, share) = rest.split_once('\\').ok_or(NtStatus::INVALID_PARAMETER)?;
+    let fits = |name: &str, max| !name.is_empty() && name.encode_utf16().count() <= max;
+    let illegal = |c: char| c < ' ' || SHARE_NAME_FORBIDS.contains(c);
+    if !fits(server, SERVER_NAME_MAX) || !fits(share, SHARE_NAME_MAX) || share.contains(illegal) {
+        return Err(NtStatus::INVALID_PARAMETER);
+    }
+    Ok(share)
+}
+
+/// A share, and what it lets the user do.
+struct Found {
+    id: ShareId,
+    settings: ShareSettings,
+    maximal_access: AccessMask,
+    access_changed: u64,
+    audit: u32,
+}
+
+/// Finds a share that the user may use. Before it is refused, the replica has to catch up with the leader: somebody may
+/// just have added the share, or the right to it.
+async fn find_share(context: &SessionContext, name: &str) -> Result<Found, Failure> {
+    let session = &context.session;
+    let look = || {
+        let state = context.node.cluster.state();
+        let share = state.share_by_name(name)?;
+        Some(Found {
+            id: share.id,
+            settings: share.settings.clone(),
+            maximal_access: maximal_access(&share.settings, &share.access, session.token()),
+            access_changed: state.access_changed(),
+            audit: audit_of(&state, share),
+        })
+    };
+    let may_use = |found: &Found| found.maximal_access != AccessMask::NONE;
+    if let Some(found) = look().filter(may_use) {
+        return Ok(found);
+    }
+    context.node.cluster.read_index().await?;
+    let found = look().ok_or(NtStatus::BAD_NETWORK_NAME)?;
+    if !may_use(&found) {
+        info!(session = %session.id, user = %session.user, share = %found.settings.name,
+            "tree connect refused: the share is not open to this user");
+        audit::note_refused_share(context, &found.settings.name, found.audit);
+        return Err(NtStatus::ACCESS_DENIED.into());
+    }
+    Ok(found)
+}
+
+async fn open_root(
+    node: &Node,
+    settings: &ShareSettings,
+) -> Result<(Arc<dyn Vfs>, DirRef), Failure> {
+    let Some(volume) = node.volume(settings.volume) else {
+        error!(
+            share = %settings.name, volume = %settings.volume,
+            "this node does not serve the share's volume: see «holdfast status»"
+        );
+        return Err(NtStatus::BAD_NETWORK_NAME.into());
+    };
+    // Clients give their persistent opens up if they are told that the share does not exist.
+    if node.storage.turns_clients_away() {
+        return Err(Failure::NotReady);
+    }
+    if !node.storage.serves(settings.volume) {
+        return Err(NtStatus::SHARE_UNAVAILABLE.into());
+    }
+    let path = VolumePath::parse(&settings.path)?;
+    let _permit = node.gate.enter_to_look().await?;
+    match volume.root(node.issuer(), &path).await {
+        Ok(root) => Ok((volume.clone(), root)),
+        Err(error @ (VfsError::Unavailable | VfsError::Fenced)) => Err(error.into()),
+        Err(error) => {
+            error!(share = %settings.name, %error, "cannot open the share's directory");
+            match nt_status::of_vfs(&error) {
+                NtStatus::ACCESS_DENIED => Err(NtStatus::ACCESS_DENIED.into()),
+                _ => Err(NtStatus::BAD_NETWORK_NAME.into()),
+            }
+        }
+    }
+}
+
+/// Builds the response, without flags that older dialects do not have.
+fn respond(
+    settings: &ShareSettings,
+    dialect: Dialect,
+    available: bool,
+    maximal_access: AccessMask,
+) -> TreeConnectResponse {
+    let mut response = TreeConnectResponse {
+        share_type: ShareType::DISK,
+        share_flags: ShareFlags::NONE,
+        capabilities: ShareCapabilities::NONE,
+        maximal_access,
+    };
+    if settings.encrypt && dialect >= Dialect::SMB_3_0 {
+        response.share_flags |= ShareFlags::ENCRYPT_DATA;
+    }
+    if settings.hide_unreadable {
+        response.share_flags |= ShareFlags::ACCESS_BASED_DIRECTORY_ENUM;
+    }
+    if available && dialect >= Dialect::SMB_3_0 {
+        response.capabilities |= ShareCapabilities::CONTINUOUS_AVAILABILITY;
+    }
+    response
+}
+
+fn connect_ipc(context: &SessionContext) -> HandlerResult {
+    let tree = context.session.insert_tree(TreeConnect::Ipc);
+    let tree = tree.map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
+    let response = TreeConnectResponse {
+        share_type: ShareType::PIPE,
+        share_flags: ShareFlags::NO_CACHING,
+        capabilities: ShareCapabilities::NONE,
+        maximal_access: AccessMask::FILE_ALL,
+    };
+    Ok(Reply::success(response).giving(Given::Tree(tree.id())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn share_names_are_parsed_or_refused() {
+        assert_eq!(share_name(r"\\server\Data"), Ok("Data"));
+        assert_eq!(share_name(r"\\10.0.0.1\IPC$"), Ok("IPC$"));
+        let malformed = Err(NtStatus::INVALID_PARAMETER);
+        for bad in ["", r"\\", r"\\server", r"\\server\", r"server\data", r"\\s\a\b", r"\\\a"] {
+            assert_eq!(share_name(bad), malformed, "{bad}");
+        }
+        for bad in [r"\\s\a*", "\\\\s\\a\u{1f}", r"\\s\a/b"] {
+            assert_eq!(share_name(bad), malformed, "{bad}");
+        }
+        let path = |server: usize, share: usize| {
+            format!(r"\\{}\{}", "s".repeat(server), "x".repeat(share))
+        };
+        assert!(share_name(&path(255, 80)).is_ok());
+        assert_eq!(share_name(&path(255, 81)), malformed);
+        assert_eq!(share_name(&path(256, 80)), malformed);
+    }
+}

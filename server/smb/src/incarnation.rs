@@ -1,0 +1,128 @@
+//! One life of a node, from its join to its orderly end. Starts the tasks that carry out effects
+//! and listen for clients, and drains the node. Real and simulated nodes use the same code.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::handle::SubmitError;
+use holdfast_cluster::planted::{self, PlantedBug};
+use holdfast_cluster::raft::{self, Effects};
+use holdfast_cluster::signal::Signal;
+use holdfast_cluster::sometimes;
+use holdfast_host::addresses::AddressPort;
+use holdfast_node::tasks::peer_responder::PeerResponder;
+use holdfast_node::tasks::{effects, reconciler};
+use holdfast_node::{Node, service};
+use tokio::task::JoinHandle;
+
+use crate::address_keeper::AddressKeeper;
+use crate::transport::Listener;
+
+/// How long sessions may take to end and storage operations to drain. After that, the other nodes
+/// have to detect this node's end themselves.
+const DRAIN_WAIT: Duration = Duration::from_secs(2);
+/// How long the other nodes may take to learn that this one leaves. When a whole cluster is
+/// stopped, there is no other node left for the last ones.
+pub const LEAVE_WAIT: Duration = Duration::from_millis(800);
+
+/// A node that serves.
+pub struct Incarnation {
+    node: Arc<Node>,
+    stop: Arc<Signal>,
+    effects: JoinHandle<()>,
+}
+
+impl Incarnation {
+    /// Begins to serve: answers other nodes, carries out effects, and listens for clients.
+    /// `floating` is the interface that carries floating addresses.
+    pub fn begin(
+        node: Arc<Node>,
+        peers: &PeerResponder,
+        effects: Effects,
+        addresses: &[SocketAddr],
+        floating: Option<Arc<dyn AddressPort>>,
+    ) -> Incarnation {
+        peers.serve(&node);
+        // Done before the first effect: effects that were due earlier are only in the state.
+        effects::take_due(&node);
+        let taken = tokio::spawn(take_all(Arc::clone(&node), effects));
+        let stop = Arc::<Signal>::default();
+        for address in addresses {
+            tokio::spawn(Listener::new(Arc::clone(&node), *address, Arc::clone(&stop)).run());
+        }
+        if let Some(port) = floating {
+            let keeper = AddressKeeper::new(Arc::clone(&node), port, addresses, Arc::clone(&stop));
+            tokio::spawn(keeper.run());
+        }
+        Incarnation { node, stop, effects: taken }
+    }
+
+    /// Ends the node in order. If everything has drained, other nodes can continue at once with what
+    /// it served.
+    pub async fn end(&self, member: &raft::Node) {
+        if self.drain().await {
+            leave(member).await;
+        } else {
+            sometimes!("node_ends_before_it_has_drained");
+            tracing::warn!(
+                "not everything has drained; the others will have to see this process end"
+            );
+        }
+        member.shutdown().await;
+    }
+
+    /// Ends a node whose mount is dead, so that it need not be fenced. There is no time limit: the node leaves only after
+    /// all of its storage calls have returned, and votes until the log has recorded that.
+    pub async fn end_without_storage(&self, member: &raft::Node) {
+        while !self.drain().await {}
+        while member.leave().await == Err(SubmitError::Unknown) {}
+        member.shutdown().await;
+    }
+
+    /// Hands leadership over, stops listening, ends every session, and waits until no operation
+    /// uses the storage. True if all of that has happened in time. Only then may the log record
+    /// that this life is over.
+    async fn drain(&self) -> bool {
+        self.node.cluster.hand_over().await;
+        self.stop.raise();
+        let drained = async {
+            service::quiet(&self.node).await;
+            // An operation that waits in front of the gate must not enter once another node may own
+            // its open.
+            self.node.gate.close();
+            service::quiet(&self.node).await;
+        };
+        let has_drained = tokio::time::timeout(DRAIN_WAIT, drained).await.is_ok();
+        has_drained || planted::is(PlantedBug::LeavesUndrained)
+    }
+}
+
+impl Drop for Incarnation {
+    fn drop(&mut self) {
+        self.stop.raise();
+        self.effects.abort();
+    }
+}
+
+/// Leaves the cluster. The caller has drained, or has served no client.
+pub async fn leave(member: &raft::Node) {
+    match tokio::time::timeout(LEAVE_WAIT, member.leave()).await {
+        Ok(Ok(())) => tracing::info!("left the cluster"),
+        Ok(Err(error)) => tracing::warn!(%error, "the others did not hear that this node leaves"),
+        Err(_) => tracing::warn!("no quorum heard that this node leaves"),
+    }
+}
+
+async fn take_all(node: Arc<Node>, mut effects: Effects) {
+    let taken = async {
+        while let Some((id, effect)) = effects.recv().await {
+            effects::take(&node, id, effect);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = taken => {}
+        () = reconciler::watch(Arc::clone(&node)) => {}
+    }
+}

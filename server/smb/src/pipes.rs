@@ -1,0 +1,222 @@
+//! The opcodes that IPC$ supports ([MS-SMB2] 3.3.5.9 to 3.3.5.20, as far as they concern pipes).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use holdfast_node::open_files::NotClosed;
+use holdfast_node::request::{Failure, Given, HandlerResult, PipeContext, Reply};
+use holdfast_node::rpc::channel::{Broken, Channel, LookUp, Waiting};
+use holdfast_node::rpc::{Facts, PipeOpen, Service};
+use holdfast_node::server_identity::ServerIdentity;
+use holdfast_node::session::SessionOpen;
+use holdfast_node::{Node, open_files};
+use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::CtlCode;
+use holdfast_proto::msg::create::ImpersonationLevel;
+use holdfast_proto::msg::ioctl::IoctlFlags;
+use holdfast_proto::msg::query_info::InfoType;
+use holdfast_proto::msg::write::WriteFlags;
+use holdfast_proto::msg::{
+    CloseRequest, CloseResponse, CreateRequest, CreateResponse, FileId, FlushRequest,
+    FlushResponse, IoctlRequest, IoctlResponse, QueryInfoRequest, QueryInfoResponse, ReadRequest,
+    ReadResponse, WriteRequest, WriteResponse,
+};
+use holdfast_proto::rpc::NetStatus;
+use holdfast_proto::types::{CreateAction, FileAttributes, FileTime, OpenId};
+use holdfast_proto::wire::Writer;
+use parking_lot::Mutex;
+
+use crate::handlers::ioctl::unserved;
+use crate::handlers::write::check_place_and_channel;
+
+/// STATUS_PIPE_EMPTY ([MS-ERREF] 2.3.1).
+const PIPE_EMPTY: NtStatus = NtStatus(0xC000_00D9);
+/// FileStandardInformation, which some clients request for pipes.
+const FILE_STANDARD_INFORMATION: u8 = 5;
+/// AllocationSize that pipes report.
+const PIPE_ALLOCATION: u64 = 4096;
+
+/// Opens a pipe by name.
+pub async fn create(context: PipeContext, request: CreateRequest) -> HandlerResult {
+    // 3.3.5.9: delegation is not supported.
+    if request.impersonation_level.0 >= ImpersonationLevel::DELEGATE.0 {
+        return Err(NtStatus::BAD_IMPERSONATION_LEVEL.into());
+    }
+    let service = Service::by_name(&request.name).ok_or(NtStatus::OBJECT_NAME_NOT_FOUND)?;
+    let volatile = context.node.next_volatile();
+    let pipe = PipeOpen {
+        volatile,
+        persistent: OpenId(u64::MAX - 1),
+        tree: context.tree,
+        channel: Mutex::new(Channel::new(service)),
+    };
+    let file_id = FileId { persistent: pipe.persistent.0, volatile };
+    let open = SessionOpen::Pipe(Arc::new(pipe));
+    let inserted = context.session.insert_open(volatile, context.tree, open);
+    inserted.map_err(|_| NtStatus::INSUFFICIENT_RESOURCES)?;
+    let response = CreateResponse {
+        create_action: CreateAction::Opened,
+        allocation_size: PIPE_ALLOCATION,
+        file_attributes: FileAttributes::NORMAL,
+        file_id,
+        ..CreateResponse::default()
+    };
+    Ok(Reply::success(response).giving(Given::Open(file_id)))
+}
+
+/// Closes a pipe.
+pub async fn close(
+    context: PipeContext,
+    pipe: Arc<PipeOpen>,
+    _request: CloseRequest,
+) -> HandlerResult {
+    context.session.remove_open(pipe.volatile);
+    Ok(Reply::success(CloseResponse::default()))
+}
+
+/// Serves a FLUSH. A pipe stores nothing that could be flushed.
+pub async fn flush(
+    _context: PipeContext,
+    _pipe: Arc<PipeOpen>,
+    _request: FlushRequest,
+) -> HandlerResult {
+    Ok(Reply::success(FlushResponse))
+}
+
+/// Writes packets of a remote procedure call to the pipe.
+pub async fn write(
+    context: PipeContext,
+    pipe: Arc<PipeOpen>,
+    request: WriteRequest,
+) -> HandlerResult {
+    check_place_and_channel(&request)?;
+    // 3.3.5.13: pipes do not support these flags.
+    if request.flags.intersects(WriteFlags::WRITE_THROUGH | WriteFlags::WRITE_UNBUFFERED) {
+        return Err(NtStatus::INVALID_PARAMETER.into());
+    }
+    put(&context, &pipe, &request.data).await?;
+    let count = request.data.len() as u32;
+    Ok(Reply::success(WriteResponse { count, remaining: 0 }))
+}
+
+/// Reads the next answer from the pipe, or a part of it.
+pub async fn read(
+    _context: PipeContext,
+    pipe: Arc<PipeOpen>,
+    request: ReadRequest,
+) -> HandlerResult {
+    let fetched = pipe.channel.lock().read(request.length as usize);
+    let (data, more) = fetched.ok_or(PIPE_EMPTY)?;
+    let reply = Reply::success(ReadResponse { data, ..ReadResponse::default() });
+    Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
+}
+
+/// Serves FSCTL_PIPE_TRANSCEIVE, and controls that need no open.
+pub async fn ioctl(
+    context: PipeContext,
+    pipe: Option<Arc<PipeOpen>>,
+    request: IoctlRequest,
+) -> HandlerResult {
+    if !request.flags.contains(IoctlFlags::IS_FSCTL) {
+        return Err(NtStatus::NOT_SUPPORTED.into());
+    }
+    match (request.ctl_code, pipe) {
+        (CtlCode::PIPE_TRANSCEIVE, Some(pipe)) => {
+            put(&context, &pipe, &request.input).await?;
+            let fetched = pipe.channel.lock().read(request.max_output_response as usize);
+            let (output, more) = fetched.unwrap_or_default();
+            let reply = answer(&request, output);
+            Ok(if more { reply.with_status(NtStatus::BUFFER_OVERFLOW) } else { reply })
+        }
+        (CtlCode::PIPE_WAIT, _) => Ok(answer(&request, Bytes::new())),
+        // 3.3.5.15.2: there is no DFS here.
+        (CtlCode::DFS_GET_REFERRALS | CtlCode::DFS_GET_REFERRALS_EX, _) => {
+            Err(NtStatus::FS_DRIVER_REQUIRED.into())
+        }
+        (code, _) => Err(unserved(code).into()),
+    }
+}
+
+/// Serves the only information class that clients request for a pipe.
+pub async fn query_info(
+    _context: PipeContext,
+    _pipe: Arc<PipeOpen>,
+    request: QueryInfoRequest,
+) -> HandlerResult {
+    if request.info_type != InfoType::FILE {
+        return Err(NtStatus::NOT_SUPPORTED.into());
+    }
+    if request.file_info_class != FILE_STANDARD_INFORMATION {
+        return Err(NtStatus::INVALID_INFO_CLASS.into());
+    }
+    let mut w = Writer::new();
+    w.u64(PIPE_ALLOCATION);
+    w.u64(0);
+    w.u32(1);
+    // Other servers set DeletePending for pipes, too. Directory and padding follow.
+    w.u8(1);
+    w.zeros(3);
+    let output = w.into_bytes();
+    if (request.output_buffer_length as usize) < output.len() {
+        return Err(Failure::info_length_mismatch());
+    }
+    Ok(Reply::success(QueryInfoResponse { output }))
+}
+
+async fn put(context: &PipeContext, pipe: &PipeOpen, bytes: &[u8]) -> Result<(), Failure> {
+    let written = with_facts(context, |facts| pipe.channel.lock().write(bytes, facts))?;
+    written.map_err(|Broken| NtStatus::PIPE_DISCONNECTED)?;
+    loop {
+        let waiting = pipe.channel.lock().next_waiting();
+        let Some(waiting) = waiting else { return Ok(()) };
+        context.pending.will_wait();
+        match waiting {
+            Waiting::Close(closing) => {
+                let status = close_file(&context.node, closing.open).await;
+                pipe.channel.lock().closed(closing, status);
+            }
+            Waiting::LookUp(LookUp { questions, call }) => {
+                context.node.look_up_in_domain(questions).await;
+                with_facts(context, |facts| pipe.channel.lock().looked_up(&call, facts))?;
+            }
+        }
+    }
+}
+
+/// Closes an open file for good, whichever node serves it.
+async fn close_file(node: &Arc<Node>, open: OpenId) -> NetStatus {
+    match open_files::close(node, open).await {
+        Ok(()) => NetStatus::SUCCESS,
+        Err(NotClosed::Gone) => NetStatus::FILE_ID_NOT_FOUND,
+        Err(NotClosed::OldVersion) => NetStatus::NOT_SUPPORTED,
+        Err(NotClosed::Unknown) => NetStatus::TIMEOUT,
+    }
+}
+
+/// Answers calls with what this node knows now.
+fn with_facts<T>(
+    context: &PipeContext,
+    answer: impl FnOnce(&Facts<'_>) -> T,
+) -> Result<T, Failure> {
+    let state = context.node.cluster.state();
+    let identity = ServerIdentity::of(&state).ok_or(Failure::NotReady)?;
+    let wall = context.node.clock.wall();
+    let facts = Facts {
+        state: &state,
+        identity: &identity,
+        caller: context.session.token(),
+        now: FileTime::from_unix(wall.as_secs() as i64, wall.subsec_nanos()),
+        domain_names: state.domain().map(|_| &context.node.domain_names),
+    };
+    Ok(answer(&facts))
+}
+
+fn answer(request: &IoctlRequest, output: Bytes) -> Reply {
+    Reply::success(IoctlResponse {
+        ctl_code: request.ctl_code,
+        file_id: request.file_id,
+        input: Bytes::new(),
+        output,
+        flags: 0,
+    })
+}

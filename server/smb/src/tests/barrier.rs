@@ -1,0 +1,190 @@
+//! Grants that cannot take effect, because an operation on the file does not end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_node::Node;
+use holdfast_node::opens::gate::{Io, Permit};
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing;
+use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_proto::NtStatus;
+use holdfast_proto::header::{Header, HeaderFlags};
+use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::info::file::FileDispositionInformation;
+use holdfast_proto::msg::create::{LeaseContext, LeaseFlags, LeaseV2};
+use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::{
+    CancelRequest, CloseRequest, CreateContexts, CreateRequest, FileId, Request, Response,
+};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{AccessMask, Guid, LeaseState, OplockLevel, ShareAccess};
+use tokio::time::{sleep, timeout};
+
+use crate::tests::info::{encoded, set};
+use crate::tests::{lock, node, open, open_file};
+use crate::wire_client::WireClient;
+
+const SOON: Duration = Duration::from_secs(3);
+
+/// Another client has the file open, and the storage is carrying out one of its operations.
+async fn busy(node: &Arc<Node>) -> (WireClient, Permit) {
+    in_hand(node, Io::Read(0..1)).await
+}
+
+async fn in_hand(node: &Arc<Node>, io: Io) -> (WireClient, Permit) {
+    let mut other = WireClient::on_share(node, "data").await;
+    open_file(&mut other, "f").await;
+    let session = node.sessions.get(other.session).expect("a session");
+    let open = session.file_opens().pop().expect("an open");
+    let permit = node.gate.enter(open.open, open.file, &io).await.expect("entered");
+    (other, permit)
+}
+
+/// A CREATE of the same file, with a lease that lets its client cache data.
+fn leased() -> CreateRequest {
+    let lease = LeaseContext {
+        lease_key: Guid([7; 16]),
+        lease_state: LeaseState::READ,
+        flags: LeaseFlags::NONE,
+        v2: Some(LeaseV2::default()),
+    };
+    CreateRequest {
+        desired_access: AccessMask::FILE_GENERIC_READ,
+        share_access: ShareAccess(7),
+        requested_oplock_level: OplockLevel::LEASE,
+        contexts: CreateContexts { lease: Some(lease), ..CreateContexts::default() },
+        ..open("f")
+    }
+}
+
+/// Sends a request, and cancels it as soon as the interim response comes.
+async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
+    let request = request.into();
+    let header = client.header(request.opcode());
+    client.send(vec![(header, request)]).await;
+    let (interim, _) = client.receive().await.expect("an interim response");
+    assert_eq!(interim.status, NtStatus::PENDING);
+    let mut cancel = interim;
+    (cancel.command, cancel.flags) = (Opcode::CANCEL, HeaderFlags::ASYNC_COMMAND);
+    client.send(vec![(cancel, CancelRequest.into())]).await;
+}
+
+/// The response to a request that is cancelled.
+async fn cancelled(client: &mut WireClient, request: impl Into<Request>) -> (Header, Response) {
+    send_and_cancel(client, request).await;
+    let answer = timeout(SOON, client.receive()).await.expect("CANCEL is heard");
+    answer.expect("an answer")
+}
+
+#[tokio::test]
+async fn a_deletion_that_others_have_seen_is_not_cancelled() {
+    let (node, _cluster) = node();
+    let (mut other, permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let information = FileDispositionInformation { delete_pending: true };
+    let request = set(file, FileInformationClass::DISPOSITION, encoded(&information));
+    send_and_cancel(&mut client, request).await;
+    let (header, _) = other.call(open("f")).await;
+    assert_eq!(header.status, NtStatus::DELETE_PENDING);
+    drop(permit);
+    let (header, _) = client.receive().await.expect("a response");
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_lock_that_is_not_effective_yet_can_be_cancelled() {
+    let (node, cluster) = node();
+    let (_other, permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let (header, _) = cancelled(&mut client, lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::CANCELLED);
+    let state = cluster.state();
+    let (_, open) = state.opens().next().expect("an open");
+    let file_state = state.file(state.file_of(open.id).expect("its file")).expect("its state");
+    assert_eq!(file_state.locks().len(), 0, "nobody knows of it");
+    drop(permit);
+    let (header, _) = client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_create_cancelled_during_its_barrier_succeeds_without_a_lease() {
+    let (node, _cluster) = node();
+    let (_other, permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let (header, response) = cancelled(&mut client, leased()).await;
+    let Response::Create(created) = response else { panic!("{:?}", header.status) };
+    let told = created.contexts.lease.map(|lease| lease.lease_state);
+    assert!(told.is_none_or(|state| state == LeaseState::NONE), "{told:?}");
+    drop(permit);
+}
+
+#[tokio::test]
+async fn a_compound_that_loses_its_connection_closes_what_it_opened() {
+    let (node, cluster) = node();
+    let (_other, permit) = busy(&node).await;
+    let first = WireClient::on_share(&node, "data").await;
+    let mut second = WireClient::connect(&node);
+    second.negotiate().await;
+    assert_eq!(second.bind(&first, USER, PASSWORD).await, NtStatus::SUCCESS);
+    let create = second.header(Opcode::CREATE);
+    let mut close = second.header(Opcode::CLOSE);
+    close.flags |= HeaderFlags::RELATED_OPERATIONS;
+    let any = CloseRequest { file_id: FileId::ANY, ..Default::default() };
+    second.send(vec![(create, leased().into()), (close, any.into())]).await;
+    assert_eq!(second.receive().await.expect("an interim response").0.status, NtStatus::PENDING);
+    second.hang_up().await;
+    assert_eq!(cluster.state().open_count(), 2, "its session goes on");
+    drop(permit);
+    let closed = async {
+        while cluster.state().open_count() > 1 {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(SOON, closed).await.expect("the CLOSE is carried out");
+}
+
+/// Operations that locks and leases do not concern may take any time.
+#[tokio::test]
+async fn a_long_sync_holds_up_no_lock() {
+    let (node, _) = node();
+    let (_other, permit) = in_hand(&node, Io::Other).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let locked = timeout(SOON, client.call(lock(file, LockFlags::EXCLUSIVE_LOCK))).await;
+    assert_eq!(locked.expect("no wait").0.status, NtStatus::SUCCESS);
+    drop(permit);
+}
+
+#[tokio::test]
+async fn a_lock_waits_for_slow_storage_and_nobody_is_reported() {
+    let (node, cluster) = node();
+    let (_other, permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    let locking =
+        tokio::spawn(
+            async move { client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await.0.status },
+        );
+    for _ in 0..4 {
+        testing::move_clocks(Duration::from_secs(30));
+        sleep(Duration::from_millis(1_050)).await;
+    }
+    assert_eq!(cluster.reported(), []);
+    drop(permit);
+    assert_eq!(locking.await.expect("no panic"), NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_lock_is_refused_when_a_call_hangs_on_storage_that_answers() {
+    let (node, _) = node();
+    let (_other, _permit) = busy(&node).await;
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file = open_file(&mut client, "f").await;
+    testing::move_clocks(node.storage.timers().call);
+    let (header, _) = client.call(lock(file, LockFlags::EXCLUSIVE_LOCK)).await;
+    assert_eq!(header.status, NtStatus::LOCK_NOT_GRANTED);
+}

@@ -1,0 +1,372 @@
+//! Lease and oplock breaks ([MS-SMB2] 3.3.4.6, 3.3.4.7): their content, the connection on which
+//! they are sent, and the responses to their acknowledgements (3.3.5.22).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::Command;
+use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::state::limits::FILE_WAITS;
+use holdfast_cluster::state::{FileState, LeaseId};
+use holdfast_node::Node;
+use holdfast_node::ports::Cluster;
+use holdfast_node::testing::{PASSWORD, USER};
+use holdfast_proto::NtStatus;
+use holdfast_proto::header::{Header, HeaderFlags, UNSOLICITED};
+use holdfast_proto::msg::create::{
+    DurableHandleFlags, DurableHandleReconnectV2, DurableHandleRequestV2, LeaseContext, LeaseFlags,
+    LeaseV2,
+};
+use holdfast_proto::msg::oplock_break::{
+    LeaseBreak, LeaseBreakFlags, LeaseBreakNotification, OplockBreak, OplockBreakAcknowledgment,
+    OplockBreakResponse,
+};
+use holdfast_proto::msg::{
+    CloseRequest, CreateContexts, CreateRequest, CreateResponse, EchoRequest, FileId, ReadRequest,
+    Response, WriteRequest,
+};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, Dialect, Guid, LeaseState, OplockLevel,
+    SessionId, ShareAccess,
+};
+
+use crate::tests::{node, open};
+use crate::wire_client::WireClient;
+
+/// Opens or creates a file that all others may open, too.
+fn shared(name: &str, requested_oplock_level: OplockLevel) -> CreateRequest {
+    CreateRequest {
+        desired_access: AccessMask::FILE_ALL,
+        share_access: ShareAccess(7),
+        create_disposition: CreateDisposition::OPEN_IF,
+        requested_oplock_level,
+        ..open(name)
+    }
+}
+
+pub(super) fn leased(name: &str, lease_state: LeaseState, v2: bool) -> CreateRequest {
+    let lease = LeaseContext {
+        lease_key: Guid([7; 16]),
+        lease_state,
+        flags: LeaseFlags::NONE,
+        v2: v2.then(LeaseV2::default),
+    };
+    let contexts = CreateContexts { lease: Some(lease), ..CreateContexts::default() };
+    CreateRequest { contexts, ..shared(name, OplockLevel::LEASE) }
+}
+
+async fn opened(client: &mut WireClient, request: CreateRequest) -> CreateResponse {
+    match client.call(request).await {
+        (_, Response::Create(created)) => created,
+        (header, _) => panic!("{:?}", header.status),
+    }
+}
+
+/// Connects a client with another ClientGuid.
+async fn stranger(node: &Arc<Node>) -> WireClient {
+    let mut client = WireClient::connect(node);
+    client.client_guid = Guid([0xC2; 16]);
+    client.negotiate().await;
+    assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
+    assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+    client
+}
+
+/// Sends a CREATE that will have to wait.
+async fn contend(client: &mut WireClient, request: CreateRequest) {
+    let header = client.header(Opcode::CREATE);
+    client.send(vec![(header, request.into())]).await;
+}
+
+async fn last_answer(client: &mut WireClient) -> (Header, Response) {
+    loop {
+        let (header, response) = client.receive().await.expect("an answer");
+        if header.status != NtStatus::PENDING {
+            return (header, response);
+        }
+    }
+}
+
+/// Receives the next message, which has to be a notification.
+async fn told(client: &mut WireClient) -> (Header, OplockBreakResponse) {
+    let (header, response) = client.receive().await.expect("a notification");
+    assert_eq!((header.command, header.message_id), (Opcode::OPLOCK_BREAK, UNSOLICITED));
+    assert_eq!(header.tree_id(), Some(0));
+    let Response::OplockBreak(told) = response else { panic!("{response:?}") };
+    (header, told)
+}
+
+/// The log has room for a limited number of requests that wait for one file. Further requests wait
+/// for that room.
+#[tokio::test]
+async fn many_requests_can_wait_for_the_same_file() {
+    const MANY: usize = FILE_WAITS + 20;
+    let (node, cluster) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+    let mut others = stranger(&node).await;
+    while others.credits < others.next_id() + MANY as u64 {
+        others.call(EchoRequest).await;
+    }
+    for _ in 0..MANY {
+        contend(&mut others, shared("f", OplockLevel::NONE)).await;
+    }
+    told(&mut holder).await;
+    let file = node.sessions.get(holder.session).unwrap().file_opens()[0].file;
+    while !cluster.state().file(file).is_some_and(FileState::is_crowded) {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    holder.call(CloseRequest { file_id, ..CloseRequest::default() }).await;
+    for _ in 0..MANY {
+        assert_eq!(last_answer(&mut others).await.0.status, NtStatus::SUCCESS);
+    }
+}
+
+/// While a directory is being renamed, every CREATE below it waits. Here, too, the log has room for
+/// a limited number.
+#[tokio::test]
+async fn many_requests_can_wait_for_the_rename_of_a_directory() {
+    const MANY: usize = FILE_WAITS + 20;
+    let (node, cluster) = node();
+    let mut renaming = WireClient::on_share(&node, "data").await;
+    let create_options = CreateOptions::DIRECTORY_FILE;
+    opened(&mut renaming, CreateRequest { create_options, ..shared("d", OplockLevel::NONE) }).await;
+    let local = node.sessions.get(renaming.session).unwrap().file_opens().pop().unwrap();
+    let mut to = local.state.lock().place.clone();
+    to.path = "e".to_owned();
+    let open = local.open;
+    let rename = Command::BeginRename {
+        open,
+        to,
+        replace: None,
+        replace_if_exists: false,
+        aside: None,
+        link: false,
+        moves_own_opens: false,
+    };
+    let begun = cluster.apply(rename);
+    let Outcome::Begun { duty } = begun else { panic!("{begun:?}") };
+    let mut others = stranger(&node).await;
+    while others.credits < others.next_id() + MANY as u64 {
+        others.call(EchoRequest).await;
+    }
+    for number in 0..MANY {
+        contend(&mut others, shared(&format!(r"d\{number}"), OplockLevel::NONE)).await;
+    }
+    for _ in 0..MANY {
+        let (header, _) = others.receive().await.expect("an interim response");
+        assert_eq!(header.status, NtStatus::PENDING);
+    }
+    cluster.apply(Command::EndDuty { duty: duty.id, done: false });
+    for _ in 0..MANY {
+        assert_eq!(last_answer(&mut others).await.0.status, NtStatus::SUCCESS);
+    }
+}
+
+/// On this share the break is encrypted, although it answers no request.
+#[tokio::test]
+async fn an_oplock_break_reaches_a_client_that_encrypts() {
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "vault").await;
+    holder.encrypt = true;
+    let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+    let mut contender = stranger(&node).await;
+    contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+    let (header, notification) = told(&mut holder).await;
+    assert_eq!(header.session_id, holder.session);
+    let lower = OplockBreak { oplock_level: OplockLevel::LEVEL_II, file_id };
+    assert_eq!(notification, OplockBreakResponse::Oplock(lower));
+    let (header, _) = holder.call(OplockBreakAcknowledgment::Oplock(lower)).await;
+    assert_eq!(header.status, NtStatus::SUCCESS);
+    assert_eq!(last_answer(&mut contender).await.0.status, NtStatus::SUCCESS);
+}
+
+#[tokio::test]
+async fn an_oplock_break_names_its_open_and_uses_a_live_connection() {
+    let (node, _) = node();
+    for dialect in [Dialect::SMB_2_1, Dialect::SMB_3_0, Dialect::SMB_3_1_1] {
+        let mut holder = WireClient::speaking(&node, dialect).await;
+        assert_eq!(holder.tree_connect("data").await, NtStatus::SUCCESS);
+        let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
+        if dialect > Dialect::SMB_2_1 {
+            let mut second = WireClient::connect(&node);
+            (second.dialects, second.client_guid) = (vec![dialect], holder.client_guid);
+            second.negotiate().await;
+            assert_eq!(second.bind(&holder, USER, PASSWORD).await, NtStatus::SUCCESS);
+            holder.hang_up().await;
+            holder = second;
+        }
+        let mut contender = stranger(&node).await;
+        contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+        let (header, notification) = told(&mut holder).await;
+        assert_eq!(header.session_id, holder.session);
+        let lower = OplockBreak { oplock_level: OplockLevel::LEVEL_II, file_id };
+        assert_eq!(notification, OplockBreakResponse::Oplock(lower));
+        let other = FileId { persistent: file_id.persistent + 1, ..file_id };
+        for named in [other, FileId::ANY] {
+            let wrong = OplockBreak { file_id: named, ..lower };
+            let (header, _) = holder.call(OplockBreakAcknowledgment::Oplock(wrong)).await;
+            assert_eq!(header.status, NtStatus::FILE_CLOSED);
+        }
+        let (_, response) = holder.call(OplockBreakAcknowledgment::Oplock(lower)).await;
+        assert_eq!(response, Response::OplockBreak(OplockBreakResponse::Oplock(lower)));
+        assert_eq!(last_answer(&mut contender).await.0.status, NtStatus::SUCCESS);
+        holder.hang_up().await;
+        contender.hang_up().await;
+    }
+}
+
+#[tokio::test]
+async fn a_lease_break_has_the_new_state_and_the_acknowledgement_flag() {
+    let (node, _) = node();
+    for v2 in [true, false] {
+        let mut holder = WireClient::on_share(&node, "data").await;
+        let created = opened(&mut holder, leased("f", LeaseState::RWH, v2)).await;
+        let granted = created.contexts.lease.expect("a lease");
+        assert_eq!(granted.v2.is_some(), v2);
+        let epoch = granted.v2.map_or(0, |v2| v2.epoch);
+        let mut contender = stranger(&node).await;
+        contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+        let (header, notification) = told(&mut holder).await;
+        assert_eq!(header.session_id, SessionId(0));
+        let expected = LeaseBreakNotification {
+            new_epoch: if v2 { epoch + 1 } else { 0 },
+            flags: LeaseBreakFlags::ACK_REQUIRED,
+            lease_key: granted.lease_key,
+            current_lease_state: LeaseState::RWH,
+            new_lease_state: LeaseState::RH,
+            ..Default::default()
+        };
+        assert_eq!(notification, OplockBreakResponse::LeaseNotification(expected));
+        let answer = |lease_state| {
+            let lease = LeaseBreak { flags: 0, lease_key: granted.lease_key, lease_state };
+            (OplockBreakAcknowledgment::Lease(lease), OplockBreakResponse::Lease(lease))
+        };
+        let too_much = holder.call(answer(LeaseState::RWH).0).await.0.status;
+        assert_eq!(too_much, NtStatus::REQUEST_NOT_ACCEPTED);
+        let (kept, confirmed) = answer(LeaseState::READ);
+        assert_eq!(holder.call(kept).await.1, Response::OplockBreak(confirmed));
+        assert_eq!(holder.call(kept).await.0.status, NtStatus::UNSUCCESSFUL);
+        let (_, response) = last_answer(&mut contender).await;
+        let Response::Create(other) = response else { panic!("{response:?}") };
+
+        // A lease with READ alone is broken without an acknowledgement.
+        let write = WriteRequest { file_id: other.file_id, data: "x".into(), ..Default::default() };
+        assert_eq!(contender.call(write).await.0.status, NtStatus::SUCCESS);
+        let (_, notification) = told(&mut holder).await;
+        let expected = LeaseBreakNotification {
+            new_epoch: if v2 { epoch + 2 } else { 0 },
+            flags: LeaseBreakFlags::NONE,
+            current_lease_state: LeaseState::READ,
+            new_lease_state: LeaseState::NONE,
+            ..expected
+        };
+        assert_eq!(notification, OplockBreakResponse::LeaseNotification(expected));
+        holder.hang_up().await;
+        contender.hang_up().await;
+    }
+}
+
+#[tokio::test]
+async fn a_lease_break_comes_on_any_connection_of_its_client() {
+    let (node, _) = node();
+    let mut first = WireClient::on_share(&node, "data").await;
+    let mut request = leased("f", LeaseState::RWH, true);
+    request.contexts.durable_request_v2 = Some(DurableHandleRequestV2 {
+        timeout: 0,
+        flags: DurableHandleFlags::PERSISTENT,
+        create_guid: Guid([9; 16]),
+    });
+    opened(&mut first, request).await;
+    // Another session of the client, which does not have the file open.
+    let mut second = WireClient::logged_on(&node).await;
+    first.hang_up().await;
+    let mut contender = stranger(&node).await;
+    contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+    let (_, notification) = told(&mut second).await;
+    let OplockBreakResponse::LeaseNotification(told) = notification else {
+        panic!("{notification:?}")
+    };
+    assert_eq!((told.lease_key, told.new_lease_state), (Guid([7; 16]), LeaseState::RH));
+}
+
+#[tokio::test]
+async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late() {
+    let (node, cluster) = node();
+    let mut first = WireClient::on_share(&node, "data").await;
+    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let mut request = leased("f", LeaseState::RWH, true);
+    request.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+    let file_id = opened(&mut first, request).await.file_id;
+    let mut second = WireClient::on_share(&node, "data").await;
+    first.hang_up().await;
+    while cluster.state().opens().any(|(_, open)| open.bound_to().is_some()) {
+        tokio::task::yield_now().await;
+    }
+    let mut contender = stranger(&node).await;
+    contend(&mut contender, shared("f", OplockLevel::NONE)).await;
+    let (_, earlier) = told(&mut second).await;
+
+    let mut reconnect = leased("f", LeaseState::RWH, true);
+    reconnect.contexts.durable_reconnect_v2 =
+        Some(DurableHandleReconnectV2 { file_id, create_guid, flags });
+    opened(&mut second, reconnect).await;
+    assert_eq!(told(&mut second).await.1, earlier);
+
+    // The same delivery, if the log has recorded the earlier copy by the time that it runs.
+    let (life, client_guid, key) = (cluster.life(), second.client_guid, Guid([7; 16]).into());
+    cluster.apply(Command::BreakSent { life, client_guid, key, epoch: 2 });
+    let state = cluster.state();
+    let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
+    let notification = *lease.notification().expect("it is breaking");
+    drop(state);
+    tokio::spawn(async move { node.breaks.deliver(&node, notification).await });
+    let again = tokio::time::timeout(Duration::from_secs(5), told(&mut second)).await;
+    assert_eq!(again.expect("the break is sent again").1, earlier);
+}
+
+/// Makes the client's socket take nothing more: asks for much data, and does not receive it.
+async fn clog(client: &mut WireClient) {
+    const READS: u64 = 200;
+    const LENGTH: u32 = 64 << 10;
+    let file_id = opened(client, shared("large", OplockLevel::NONE)).await.file_id;
+    let data = vec![0; LENGTH as usize].into();
+    client.call(WriteRequest { file_id, data, ..Default::default() }).await;
+    while client.credits < client.next_id() + READS {
+        client.call(EchoRequest).await;
+    }
+    for _ in 0..READS {
+        let read = ReadRequest { file_id, length: LENGTH, ..Default::default() };
+        let header = client.header(Opcode::READ);
+        client.send(vec![(header, read.into())]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
+    const SILENCE: Duration = Duration::from_millis(300);
+    let (node, _) = node();
+    let mut holder = WireClient::on_share(&node, "data").await;
+    let create_options = CreateOptions::DIRECTORY_FILE;
+    opened(&mut holder, CreateRequest { create_options, ..leased("d", LeaseState::READ, true) })
+        .await;
+    clog(&mut holder).await;
+    let mut creator = stranger(&node).await;
+    let mut create = shared(r"d\f", OplockLevel::NONE);
+    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    create.contexts.durable_request_v2 =
+        Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
+    for flags in [HeaderFlags::NONE, HeaderFlags::REPLAY_OPERATION] {
+        let mut header = creator.header(Opcode::CREATE);
+        header.flags |= flags;
+        creator.send(vec![(header, create.clone().into())]).await;
+        let early = tokio::time::timeout(SILENCE, last_answer(&mut creator)).await;
+        assert!(early.is_err(), "{flags:?} is answered before the break is sent: {early:?}");
+    }
+    while holder.receive().await.expect("a message").0.command != Opcode::OPLOCK_BREAK {}
+    for _ in 0..2 {
+        assert_eq!(last_answer(&mut creator).await.0.status, NtStatus::SUCCESS);
+    }
+}

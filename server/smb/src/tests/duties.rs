@@ -1,0 +1,109 @@
+//! Removals and creations that a node completes after the log has decided them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::command::{Command, Place};
+use holdfast_cluster::command::{Durability, OpenTerms};
+use holdfast_cluster::outcome::Outcome;
+use holdfast_cluster::outcome::{Duty, DutyKind};
+use holdfast_node::Node;
+use holdfast_node::duties::{decide_intent, run, step};
+use holdfast_node::ports::Cluster;
+use holdfast_node::ports::Vfs;
+use holdfast_node::testing;
+use holdfast_node::testing::LocalCluster;
+use holdfast_proto::msg::create::ImpersonationLevel;
+use holdfast_proto::msg::{CreateRequest, Response};
+use holdfast_proto::types::CompletionFilter;
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, FileAttributes, OplockLevel, ShareAccess, Sid,
+    VolumeId,
+};
+use holdfast_vfs::memory::MemoryVolume;
+
+use crate::wire_client::WireClient;
+
+/// A node with the duty to delete the file `f`, and the client that has closed that file.
+async fn deleting() -> (Arc<Node>, Arc<LocalCluster>, Duty, WireClient) {
+    let volume: Arc<dyn Vfs> = Arc::new(MemoryVolume::new(VolumeId(1)));
+    let (node, cluster) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let mut client = WireClient::on_share(&node, "data").await;
+    let request = CreateRequest {
+        security_flags: 0,
+        requested_oplock_level: OplockLevel::NONE,
+        impersonation_level: ImpersonationLevel::IMPERSONATION,
+        desired_access: AccessMask::FILE_ALL,
+        file_attributes: FileAttributes::NONE,
+        share_access: ShareAccess::NONE,
+        create_disposition: CreateDisposition::CREATE,
+        create_options: CreateOptions::DELETE_ON_CLOSE,
+        name: "f".to_owned(),
+        contexts: Default::default(),
+    };
+    let (_, response) = client.call(request).await;
+    assert!(matches!(response, Response::Create(_)), "{response:?}");
+    let open = cluster.state().opens().next().expect("an open").1.open_ref();
+    let changed = CompletionFilter::NONE;
+    let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
+    let closed = cluster.apply(close);
+    let Outcome::Closed { duty: Some(duty) } = closed else { panic!("{closed:?}") };
+    (node, cluster, Duty::clone(&duty), client)
+}
+
+#[tokio::test]
+async fn a_deletion_is_done_if_its_directory_is_gone() {
+    let (node, _, mut duty, _client) = deleting().await;
+    let DutyKind::Delete { place, .. } = &mut duty.kind else { panic!("{duty:?}") };
+    place.path = "gone/f".to_owned();
+    assert_eq!(step(&node, &duty).await, Ok(()));
+}
+
+#[tokio::test]
+async fn an_interrupted_create_fails_if_its_directory_is_gone() {
+    let (node, cluster, duty, _client) = deleting().await;
+    let DutyKind::Delete { place, .. } = duty.kind else { panic!("{duty:?}") };
+    let state = cluster.state();
+    let (session, record) = state.sessions().next().expect("a session");
+    let terms = OpenTerms {
+        session,
+        client_guid: record.client_guid,
+        owner: Sid::new(5, &[18]),
+        share: duty.share,
+        desired_access_raw: AccessMask::FILE_ALL,
+        access: AccessMask::FILE_ALL,
+        share_access: ShareAccess::NONE,
+        disposition: CreateDisposition::CREATE,
+        create_options_raw: CreateOptions::NONE,
+        create_options: CreateOptions::NONE,
+        file_attributes: FileAttributes::NORMAL,
+        durability: Durability::None,
+        create_guid: None,
+        replay: false,
+        lease: None,
+        oplock: 0,
+        channel_sequence: 0,
+        continuously_available: true,
+        app_instance: None,
+        may_read: true,
+        linked: false,
+    };
+    let place = Place { path: "gone/new".to_owned(), ..place };
+    let begun =
+        cluster.apply(Command::BeginCreate { terms, place, target: None, directory: false });
+    let Outcome::Intent { intent, .. } = begun else { panic!("{begun:?}") };
+    assert_eq!(
+        decide_intent(&node, intent).await,
+        Ok(Some(Command::FailCreate { intent, untouched: false }))
+    );
+}
+
+#[tokio::test]
+async fn an_ended_incarnation_leaves_its_duty_to_another_node() {
+    let (node, cluster, duty, _client) = deleting().await;
+    cluster.set_ended();
+    let ran = tokio::time::timeout(Duration::from_secs(5), run(&node, &duty)).await;
+    assert_eq!(ran, Ok(Ok(())));
+    assert_eq!(cluster.state().duties().count(), 1, "another node will do it again");
+}

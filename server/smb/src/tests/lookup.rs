@@ -1,0 +1,151 @@
+//! What a request may take from the lookup of its path, while other clients change the tree.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use futures::future::BoxFuture;
+use holdfast_node::testing;
+use holdfast_proto::NtStatus;
+use holdfast_proto::info::FileInformationClass;
+use holdfast_proto::msg::{CloseRequest, CreateRequest, Request, Response};
+use holdfast_proto::types::{
+    AccessMask, CreateDisposition, CreateOptions, FileTime, LeaseState, ShareAccess, VolumeId,
+};
+use holdfast_vfs::Vfs;
+use holdfast_vfs::memory::{Apply, Immediate, MemoryVolume, Submitted, World};
+use parking_lot::Mutex;
+
+use super::breaks::leased;
+use super::compound::{chain, read_attributes};
+use super::info::{open_with, rename};
+use super::naming::names;
+use super::{open, open_file};
+use crate::wire_client::WireClient;
+
+/// A storage that counts its operations.
+#[derive(Default)]
+struct CountingStorage {
+    world: Immediate,
+    operations: AtomicUsize,
+    /// Runs after the next operation was applied, and before its issuer gets the result.
+    interlude: Mutex<Option<BoxFuture<'static, ()>>>,
+}
+
+impl World for CountingStorage {
+    fn now(&self) -> FileTime {
+        self.world.now()
+    }
+
+    fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
+        self.operations.fetch_add(1, Ordering::Relaxed);
+        let (applied, interlude) =
+            (self.world.submit(operation, apply), self.interlude.lock().take());
+        Box::pin(async move {
+            applied.await;
+            if let Some(interlude) = interlude {
+                interlude.await;
+            }
+        })
+    }
+}
+
+/// The storage and two clients. The second one has the file "f" open.
+async fn set_up() -> (Arc<CountingStorage>, WireClient, WireClient) {
+    let storage = Arc::new(CountingStorage::default());
+    let volume: Arc<dyn Vfs> =
+        Arc::new(MemoryVolume::in_world(VolumeId(1), 1 << 30, storage.clone()));
+    let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
+    let reader = WireClient::on_share(&node, "data").await;
+    let mut holder = WireClient::on_share(&node, "data").await;
+    open_file(&mut holder, "f").await;
+    storage.operations.store(0, Ordering::Relaxed);
+    (storage, reader, holder)
+}
+
+#[tokio::test]
+async fn the_lookup_of_the_name_answers_queries_for_attributes() {
+    let (storage, mut reader, _holder) = set_up().await;
+    let mut requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
+    assert_eq!(chain(&mut reader, requests.clone()).await, [NtStatus::SUCCESS; 3]);
+    assert_eq!(storage.operations.swap(0, Ordering::Relaxed), 1);
+
+    let Request::QueryInfo(query) = &mut requests[1] else { panic!("no query") };
+    query.file_info_class = FileInformationClass::STREAM.0;
+    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert!(storage.operations.load(Ordering::Relaxed) > 1, "streams are not in the entry");
+}
+
+#[tokio::test]
+async fn a_lookup_answers_nothing_if_the_state_has_changed_meanwhile() {
+    let (storage, mut reader, mut holder) = set_up().await;
+    let counter = Arc::clone(&storage);
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        open_file(&mut holder, "g").await;
+        counter.operations.store(0, Ordering::Relaxed);
+    }));
+    let requests = read_attributes("f", AccessMask::READ_ATTRIBUTES);
+    assert_eq!(chain(&mut reader, requests).await, [NtStatus::SUCCESS; 3]);
+    assert!(storage.operations.load(Ordering::Relaxed) > 0, "the file was not looked at again");
+}
+
+/// Creates the directory "d", which `mover` renames after the storage has carried out its next operation.
+async fn move_directory_after_lookup(storage: &CountingStorage, mut mover: WireClient) {
+    let request = CreateRequest {
+        desired_access: AccessMask::DELETE,
+        share_access: ShareAccess(7),
+        create_disposition: CreateDisposition::CREATE,
+        create_options: CreateOptions::DIRECTORY_FILE,
+        ..open("d")
+    };
+    let (header, response) = mover.call(request).await;
+    let Response::Create(directory) = response else { panic!("{:?}", header.status) };
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename(directory.file_id, "moved", false)).await;
+        assert_eq!(header.status, NtStatus::SUCCESS);
+        let close = CloseRequest { file_id: directory.file_id, ..Default::default() };
+        assert_eq!(mover.call(close).await.0.status, NtStatus::SUCCESS);
+    }));
+}
+
+#[tokio::test]
+async fn a_create_finds_no_path_if_its_directory_moves_after_the_lookup() {
+    let (storage, mut client, mover) = set_up().await;
+    move_directory_after_lookup(&storage, mover).await;
+    let request = CreateRequest { create_disposition: CreateDisposition::OPEN_IF, ..open("d\\g") };
+    assert_eq!(client.call(request).await.0.status, NtStatus::OBJECT_PATH_NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_rename_finds_no_path_if_its_destination_moves_after_the_lookup() {
+    let (storage, mut client, mover) = set_up().await;
+    let file_id = open_file(&mut client, "g").await;
+    move_directory_after_lookup(&storage, mover).await;
+    let (header, _) = client.call(rename(file_id, "d\\g", false)).await;
+    assert_eq!(header.status, NtStatus::OBJECT_PATH_NOT_FOUND);
+}
+
+#[tokio::test]
+async fn a_rename_keeps_its_spelling_if_the_file_to_replace_moves_after_the_lookup() {
+    let (storage, mut client, mut mover) = set_up().await;
+    let options = CreateOptions::NON_DIRECTORY_FILE;
+    let source = open_with(&mut client, "g", AccessMask::DELETE, options).await;
+    let target = open_with(&mut mover, "B", AccessMask::DELETE, options).await;
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        let (header, _) = mover.call(rename(target, "moved", false)).await;
+        assert_eq!(header.status, NtStatus::SUCCESS);
+    }));
+    assert_eq!(client.call(rename(source, "b", true)).await.0.status, NtStatus::SUCCESS);
+    assert_eq!(names(&mut client, "b").await, ["b"]);
+}
+
+#[tokio::test]
+async fn a_lease_key_is_not_refused_for_a_file_that_was_created_with_it_after_the_lookup() {
+    let (storage, mut client, mut other) = set_up().await;
+    let request = leased("g", LeaseState::READ, true);
+    let first = request.clone();
+    *storage.interlude.lock() = Some(Box::pin(async move {
+        assert_eq!(other.call(first).await.0.status, NtStatus::SUCCESS);
+    }));
+    assert_eq!(client.call(request).await.0.status, NtStatus::SUCCESS);
+}

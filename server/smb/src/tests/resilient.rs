@@ -1,0 +1,91 @@
+//! Opens that outlive their connection because their client has requested that later ([MS-SMB2]
+//! 3.3.5.15.9, 3.3.7.1), and the values that are kept with them.
+
+use holdfast_node::ports::Cluster;
+use holdfast_proto::NtStatus;
+use holdfast_proto::fsctl::{CtlCode, FsctlPayload, ResiliencyRequest};
+use holdfast_proto::info::file::{FileModeInformation, FilePositionInformation};
+use holdfast_proto::info::{FileInformationClass as Class, Information};
+use holdfast_proto::msg::create::{CreateContexts, DurableHandleReconnect};
+use holdfast_proto::msg::ioctl::{IoctlFlags, IoctlRequest};
+use holdfast_proto::msg::lock::LockFlags;
+use holdfast_proto::msg::query_info::{InfoType, QueryInfoRequest};
+use holdfast_proto::msg::{CreateRequest, FileId, Response};
+use holdfast_proto::types::Dialect;
+use holdfast_proto::wire::Reader;
+
+use crate::tests::info::{encoded, set};
+use crate::tests::{lock, node, open, open_file};
+use crate::wire_client::WireClient;
+
+async fn ask(client: &mut WireClient, file_id: FileId, timeout: u32) -> NtStatus {
+    let request = IoctlRequest {
+        ctl_code: CtlCode::LMR_REQUEST_RESILIENCY,
+        file_id,
+        input: ResiliencyRequest { timeout }.to_bytes(),
+        flags: IoctlFlags::IS_FSCTL,
+        ..Default::default()
+    };
+    client.call(request).await.0.status
+}
+
+async fn query<T: Information>(client: &mut WireClient, file_id: FileId, class: Class) -> T {
+    let request = QueryInfoRequest {
+        info_type: InfoType::FILE,
+        file_info_class: class.0,
+        output_buffer_length: 64,
+        file_id,
+        ..Default::default()
+    };
+    match client.call(request).await {
+        (_, Response::QueryInfo(told)) => T::decode(&mut Reader::of(&told.output)).expect("facts"),
+        (header, _) => panic!("{:?}", header.status),
+    }
+}
+
+#[tokio::test]
+async fn a_resilient_open_keeps_locks_position_and_mode_for_its_client() {
+    let (node, cluster) = node();
+    let mut client = WireClient::on_share(&node, "data").await;
+    let file_id = open_file(&mut client, "f").await;
+    let at = FilePositionInformation { current_byte_offset: 4096 };
+    client.call(set(file_id, Class::POSITION, encoded(&at))).await;
+    assert_eq!(ask(&mut client, file_id, 301_000).await, NtStatus::INVALID_PARAMETER);
+    assert_eq!(ask(&mut client, file_id, 20_000).await, NtStatus::SUCCESS);
+    let mode = FileModeInformation { mode: 2 };
+    client.call(set(file_id, Class::MODE, encoded(&mode))).await;
+    let exclusive = lock(file_id, LockFlags::EXCLUSIVE_LOCK | LockFlags::FAIL_IMMEDIATELY);
+    assert_eq!(client.call(exclusive).await.0.status, NtStatus::SUCCESS);
+    let session = client.session;
+    client.hang_up().await;
+    while cluster.state().session(session).is_some() {
+        tokio::task::yield_now().await;
+    }
+    let mut client = WireClient::on_share(&node, "data").await;
+    let durable_reconnect = Some(DurableHandleReconnect { file_id });
+    let contexts = CreateContexts { durable_reconnect, ..CreateContexts::default() };
+    let (header, response) = client.call(CreateRequest { contexts, ..open("f") }).await;
+    let Response::Create(back) = response else { panic!("{:?}", header.status) };
+    assert_eq!(back.file_id.persistent, file_id.persistent);
+    let found: FilePositionInformation = query(&mut client, back.file_id, Class::POSITION).await;
+    assert_eq!(found, at);
+    let found: FileModeInformation = query(&mut client, back.file_id, Class::MODE).await;
+    assert_eq!(found, mode);
+    let other = open_file(&mut client, "f").await;
+    let shared = lock(other, LockFlags::SHARED_LOCK | LockFlags::FAIL_IMMEDIATELY);
+    assert_eq!(client.call(shared).await.0.status, NtStatus::LOCK_NOT_GRANTED);
+}
+
+#[tokio::test]
+async fn dialect_2_0_2_has_no_resilient_handles() {
+    let (node, _) = node();
+    for (dialect, expected) in [
+        (Dialect::SMB_2_0_2, NtStatus::INVALID_DEVICE_REQUEST),
+        (Dialect::SMB_2_1, NtStatus::SUCCESS),
+    ] {
+        let mut client = WireClient::speaking(&node, dialect).await;
+        assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
+        let file_id = open_file(&mut client, "f").await;
+        assert_eq!(ask(&mut client, file_id, 0).await, expected, "{dialect:?}");
+    }
+}

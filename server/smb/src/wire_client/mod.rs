@@ -1,0 +1,357 @@
+//! A client for unit tests, which uses only `proto` and speaks to a node over a pipe in memory.
+
+mod logon;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::{Buf, Bytes, BytesMut};
+use holdfast_proto::NtStatus;
+use holdfast_proto::crypto::{EncryptionKey, PreauthHash, Sender, SigningKey};
+use holdfast_proto::frame::transform::TransformFlags;
+use holdfast_proto::frame::{TransformHeader, compound, direct_tcp};
+use holdfast_proto::header::{Header, HeaderFlags, HeaderForm, UNSOLICITED};
+use holdfast_proto::msg::session_setup::SessionFlags;
+use holdfast_proto::msg::{Request, Response, TreeConnectRequest};
+use holdfast_proto::opcode::Opcode;
+use holdfast_proto::types::{Dialect, Guid, SessionId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+use self::logon::Agreed;
+pub use self::logon::SESSION_KEY;
+use holdfast_node::Node;
+use holdfast_node::testing::{PASSWORD, USER};
+
+use crate::transport::serve;
+
+/// Offset of the lowest byte of a header's flags.
+const HEADER_FLAGS: usize = 16;
+
+/// A connection to a node.
+pub struct WireClient {
+    stream: DuplexStream,
+    arrived: BytesMut,
+    next_id: u64,
+    /// Credits that were granted and not used.
+    pub credits: u64,
+    preauth: PreauthHash,
+    /// Preauthentication hash after the negotiation, with which every authentication begins.
+    negotiation: PreauthHash,
+    pub session: SessionId,
+    /// SessionFlags of the last logon.
+    pub session_flags: SessionFlags,
+    pub tree: u32,
+    /// What the last NEGOTIATE agreed on.
+    agreed: Agreed,
+    keys: Option<Arc<Keys>>,
+    /// Keys that apply after the next successful SESSION_SETUP.
+    coming_keys: Option<Arc<Keys>>,
+    /// Keys of the last session, or of the one that was refused.
+    pub derived_keys: Vec<Vec<u8>>,
+    /// Encrypt requests instead of signing them.
+    pub encrypt: bool,
+    /// Sign requests that are not encrypted.
+    pub signs: bool,
+    /// ClientGuid for the NEGOTIATE.
+    pub client_guid: Guid,
+    /// Dialects for the NEGOTIATE.
+    pub dialects: Vec<Dialect>,
+    /// If set, notifications are collected here instead of being received in order.
+    pub aside: Option<Vec<Response>>,
+    /// The bytes of the message that was received last, with its header.
+    pub last_message: Bytes,
+}
+
+struct Keys {
+    signing: SigningKey,
+    /// None in dialects without encryption.
+    ciphers: Option<Arc<Ciphers>>,
+}
+
+struct Ciphers {
+    outbound: EncryptionKey,
+    inbound: EncryptionKey,
+    nonces: AtomicU64,
+}
+
+impl WireClient {
+    /// Connects to a node, whose side of the connection runs as a task.
+    pub fn connect(node: &Arc<Node>) -> WireClient {
+        let (ours, theirs) = tokio::io::duplex(1 << 20);
+        let connection =
+            node.add_connection("test".to_owned(), None).expect("room for a connection");
+        tokio::spawn(serve(node.clone(), connection, theirs));
+        WireClient {
+            stream: ours,
+            arrived: BytesMut::new(),
+            next_id: 0,
+            credits: 1,
+            preauth: PreauthHash::ZERO,
+            negotiation: PreauthHash::ZERO,
+            session: SessionId(0),
+            session_flags: SessionFlags::NONE,
+            tree: 0,
+            agreed: Agreed::default(),
+            keys: None,
+            coming_keys: None,
+            derived_keys: Vec::new(),
+            encrypt: false,
+            signs: true,
+            client_guid: WireClient::offer().client_guid,
+            dialects: WireClient::offer().dialects,
+            aside: None,
+            last_message: Bytes::new(),
+        }
+    }
+
+    /// Connects and logs on as the test cluster's user.
+    pub async fn logged_on(node: &Arc<Node>) -> WireClient {
+        let mut client = WireClient::connect(node);
+        client.negotiate().await;
+        let status = client.log_on(USER, PASSWORD, SessionId(0)).await;
+        assert_eq!(status, NtStatus::SUCCESS);
+        client
+    }
+
+    /// Connects, and negotiates this dialect alone.
+    pub async fn negotiated(node: &Arc<Node>, dialect: Dialect) -> WireClient {
+        let mut client = WireClient::connect(node);
+        client.dialects = vec![dialect];
+        // A client never changes its dialect, so each dialect has a ClientGuid of its own.
+        client.client_guid = Guid([dialect.0 as u8; 16]);
+        assert_eq!(client.negotiate().await.dialect_revision, dialect);
+        client
+    }
+
+    /// Like [`WireClient::logged_on`], with this dialect.
+    pub async fn speaking(node: &Arc<Node>, dialect: Dialect) -> WireClient {
+        let mut client = WireClient::negotiated(node, dialect).await;
+        let status = client.log_on(USER, PASSWORD, SessionId(0)).await;
+        assert_eq!(status, NtStatus::SUCCESS);
+        client
+    }
+
+    /// Like [`WireClient::logged_on`], with a tree connect to a share.
+    pub async fn on_share(node: &Arc<Node>, share: &str) -> WireClient {
+        let mut client = WireClient::logged_on(node).await;
+        assert_eq!(client.tree_connect(share).await, NtStatus::SUCCESS);
+        client
+    }
+
+    /// A header with the next message id.
+    pub fn header(&mut self, opcode: Opcode) -> Header {
+        let mut header = Header::request(opcode, self.next_id);
+        self.next_id += 1;
+        header.credits = 32;
+        header.session_id = self.session;
+        header.form = HeaderForm::Sync { process_id: 0, tree_id: self.tree };
+        header
+    }
+
+    /// Skips message ids that belong to the last request, because its CreditCharge is more than 1.
+    pub fn skip_ids(&mut self, ids: u16) {
+        self.next_id += u64::from(ids);
+    }
+
+    /// The message id of the next request.
+    pub fn next_id(&self) -> u64 {
+        self.next_id
+    }
+
+    /// Sends one request and waits for its final response.
+    pub async fn call(&mut self, request: impl Into<Request>) -> (Header, Response) {
+        self.try_call(request).await.expect("an answer")
+    }
+
+    /// Like [`WireClient::call`]. None if the connection is closed without a response.
+    pub async fn try_call(&mut self, request: impl Into<Request>) -> Option<(Header, Response)> {
+        let request = request.into();
+        let header = self.header(request.opcode());
+        self.send(vec![(header, request)]).await;
+        loop {
+            let (header, response) = self.receive().await?;
+            if header.status != NtStatus::PENDING {
+                return Some((header, response));
+            }
+        }
+    }
+
+    /// Sends requests as one frame, signed or encrypted as the client is set.
+    pub async fn send(&mut self, requests: Vec<(Header, Request)>) {
+        let signed = self.keys.is_some() && !self.encrypt && self.signs;
+        let mut messages: Vec<_> = requests
+            .into_iter()
+            .map(|(mut header, request)| {
+                if signed {
+                    header.flags |= HeaderFlags::SIGNED;
+                }
+                request.to_message(&header)
+            })
+            .collect();
+        compound::join(&mut messages);
+        let mut frame = BytesMut::new();
+        for message in messages {
+            let mut bytes = BytesMut::from(&message.to_bytes()[..]);
+            if let (true, Some(keys)) = (signed, &self.keys) {
+                assert!(keys.signing.sign_message(Sender::Client, &mut bytes));
+            }
+            frame.extend_from_slice(&bytes);
+        }
+        let opcode = Opcode(u16::from_le_bytes([frame[12], frame[13]]));
+        if matches!(opcode, Opcode::NEGOTIATE | Opcode::SESSION_SETUP) {
+            self.preauth.update(&frame);
+        }
+        if self.encrypt {
+            frame = self.seal(frame);
+        }
+        self.send_raw(&frame).await;
+    }
+
+    /// Signs a message, which may be invalid.
+    pub fn sign(&self, message: &mut [u8]) {
+        let keys = self.keys.as_ref().expect("a session to sign for");
+        message[HEADER_FLAGS] |= HeaderFlags::SIGNED.0 as u8;
+        assert!(keys.signing.sign_message(Sender::Client, message));
+    }
+
+    /// Sends a message, which may be invalid, signed or encrypted as the client is set.
+    pub async fn send_protected(&mut self, mut message: Vec<u8>) {
+        if self.encrypt {
+            let frame = self.seal(BytesMut::from(&message[..]));
+            return self.send_raw(&frame).await;
+        }
+        self.sign(&mut message);
+        self.send_raw(&message).await;
+    }
+
+    /// Encrypts messages into a frame.
+    pub fn seal(&self, mut data: BytesMut) -> BytesMut {
+        let keys = self.keys.as_ref().expect("a session to encrypt with");
+        let ciphers = keys.ciphers.as_ref().expect("a dialect that encrypts");
+        let nonce = ciphers.nonces.fetch_add(1, Ordering::Relaxed);
+        let mut header = TransformHeader {
+            original_message_size: data.len() as u32,
+            flags: TransformFlags::ENCRYPTED,
+            session_id: self.session,
+            ..TransformHeader::default()
+        };
+        header.nonce[..8].copy_from_slice(&nonce.to_le_bytes());
+        header.signature = ciphers.outbound.seal(&header.authenticated_data(), &mut data);
+        let mut frame = BytesMut::from(&header.to_bytes()[..]);
+        frame.extend_from_slice(&data);
+        frame
+    }
+
+    /// Sends the prefix of a frame with `length` bytes.
+    pub async fn send_prefix(&mut self, length: usize) {
+        let prefix = direct_tcp::encode_prefix(length).expect("a frame");
+        // If the node has closed the connection, the next read reports that.
+        let _ = self.stream.write_all(&prefix).await;
+        let _ = self.stream.flush().await;
+    }
+
+    /// Sends bytes as one frame.
+    pub async fn send_raw(&mut self, frame: &[u8]) {
+        self.send_prefix(frame.len()).await;
+        // If the node has closed the connection, the next read reports that.
+        let _ = self.stream.write_all(frame).await;
+        let _ = self.stream.flush().await;
+    }
+
+    /// Receives the next message and checks its protection. None once the connection is closed.
+    pub async fn receive(&mut self) -> Option<(Header, Response)> {
+        loop {
+            let (header, response) = self.next_message().await?;
+            match &mut self.aside {
+                Some(aside) if header.message_id == UNSOLICITED => aside.push(response),
+                _ => return Some((header, response)),
+            }
+        }
+    }
+
+    async fn next_message(&mut self) -> Option<(Header, Response)> {
+        if self.arrived.is_empty() {
+            self.arrived = self.read_frame().await?;
+        }
+        let header = Header::decode(&self.arrived).expect("a header");
+        let length = match header.next_command {
+            0 => self.arrived.len(),
+            next => next as usize,
+        };
+        let message = self.arrived.split_to(length).freeze();
+        self.last_message = message.clone();
+        self.credits += u64::from(header.credits);
+        if header.command == Opcode::SESSION_SETUP && header.status == NtStatus::SUCCESS {
+            self.keys = self.coming_keys.take();
+        }
+        // Without the session there is no key, and the response only looks signed.
+        if header.flags.contains(HeaderFlags::SIGNED)
+            && header.session_id == self.session
+            && header.session_id != SessionId(0)
+            && header.status != NtStatus::USER_SESSION_DELETED
+            // The server may have another key than the one that signed the request.
+            && (header.command, header.status) != (Opcode::SESSION_SETUP, NtStatus::ACCESS_DENIED)
+            && let Some(keys) = &self.keys
+        {
+            assert!(keys.signing.verify_message(Sender::Server, &message), "signature");
+        }
+        let response = Response::decode(&header, &message).expect("a response");
+        let chained = match &response {
+            Response::Negotiate(response) => {
+                self.agreed = Agreed::from(response);
+                // The response that asks for another NEGOTIATE is not part of the negotiation that
+                // follows.
+                response.dialect_revision == Dialect::SMB_3_1_1
+            }
+            Response::SessionSetup(_) => header.status == NtStatus::MORE_PROCESSING_REQUIRED,
+            _ => false,
+        };
+        if chained {
+            self.preauth.update(&message);
+        }
+        if matches!(response, Response::Negotiate(_)) {
+            self.negotiation = self.preauth.clone();
+        }
+        Some((header, response))
+    }
+
+    /// Closes the client's side, and waits until the node has closed its own.
+    pub async fn hang_up(mut self) {
+        // The node may have closed the connection first.
+        let _ = self.stream.shutdown().await;
+        let mut rest = Vec::new();
+        let _ = self.stream.read_to_end(&mut rest).await;
+    }
+
+    async fn read_frame(&mut self) -> Option<BytesMut> {
+        let mut prefix = [0; 4];
+        self.stream.read_exact(&mut prefix).await.ok()?;
+        let length = direct_tcp::decode_prefix(prefix, 1 << 24).ok()?;
+        let mut frame = BytesMut::zeroed(length);
+        self.stream.read_exact(&mut frame).await.ok()?;
+        if frame.starts_with(&[0xFD]) {
+            let (header, _) = TransformHeader::decode(&frame.clone().freeze()).expect("a header");
+            frame.advance(52);
+            let keys = self.keys.as_ref().expect("keys");
+            let ciphers = keys.ciphers.as_ref().expect("a dialect that encrypts");
+            let opened =
+                ciphers.inbound.open(&header.authenticated_data(), &mut frame, &header.signature);
+            assert_eq!(opened, Ok(()));
+        } else {
+            // Lease breaks are never encrypted.
+            let unsolicited = Header::decode(&frame).is_ok_and(|h| h.message_id == UNSOLICITED);
+            assert!(!self.encrypt || unsolicited, "an answer came in the clear");
+        }
+        Some(frame)
+    }
+
+    /// Connects to a share.
+    pub async fn tree_connect(&mut self, share: &str) -> NtStatus {
+        let path = format!(r"\\holdfast\{share}");
+        let (header, _) = self.call(TreeConnectRequest { path, ..Default::default() }).await;
+        if header.status == NtStatus::SUCCESS {
+            self.tree = header.tree_id().expect("a tree connect");
+        }
+        header.status
+    }
+}
