@@ -4,6 +4,4 @@
 //! opcode needs) to a handler. Each folder imports only those before it; `tests/tidy` checks that.
 
 #[cfg(not(madsim))]
-pub mod admin;
-#[cfg(not(madsim))]
 pub mod cli;

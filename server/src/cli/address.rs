@@ -1,6 +1,7 @@
 //! `holdfast address`: manages addresses that the cluster moves between nodes.
 
 use clap::Subcommand;
+use holdfast_admin::pb;
 
 use super::argument_values::{floating_address, node};
 use super::fencing::or_null;
@@ -8,7 +9,6 @@ use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on};
-use crate::admin::pb;
 
 /// Introduction of `holdfast address --help`.
 pub const LONG_ABOUT: &str = "Manage floating addresses, which move between nodes.\n\n\

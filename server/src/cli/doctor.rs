@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::folder::NodeFolder;
@@ -14,7 +15,6 @@ use tokio::time::sleep;
 
 use super::json::Json;
 use super::node_selector::ConfigFile;
-use crate::admin::{AdminClient, AdminError, finding_from_wire, pb};
 use crate::cli::dev;
 use progress::ProgressPrinter;
 

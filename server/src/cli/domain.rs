@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use holdfast_admin::{AdminClient, pb};
 use holdfast_cluster::ports::Random;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
@@ -17,7 +18,6 @@ use super::argument_values::yes_or_no;
 use super::json::Json;
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on, password};
-use crate::admin::{AdminClient, pb};
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
 const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);

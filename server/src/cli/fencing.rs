@@ -1,11 +1,11 @@
 //! Formats the fencings of nodes: when and how a node was proven dead or cut off, or why there is
 //! no proof yet.
 
+use holdfast_admin::pb;
+use holdfast_admin::pb::fencing::Means;
 use holdfast_proto::types::{DateTime, FileTime};
 
 use super::json::Json;
-use crate::admin::pb;
-use crate::admin::pb::fencing::Means;
 
 /// A line for each proof, and for each incarnation without one.
 pub fn text(status: &pb::StatusReply, shows: impl Fn(u64) -> bool) -> String {

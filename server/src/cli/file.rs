@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_proto::types::{AccessMask, FoldedName, ShareAccess};
 
 use super::file_use::{self, WhyArguments};
@@ -10,7 +11,6 @@ use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on, file_paths};
-use crate::admin::{AdminClient, pb};
 
 /// Commands for open files.
 #[derive(Subcommand)]

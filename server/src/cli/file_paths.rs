@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use holdfast_admin::pb;
 use holdfast_proto::types::{FoldedName, VolumeId};
-
-use crate::admin::pb;
 
 /// Converts a path to the form of `holdfast file list`: the share, then the path in it, with `/`
 /// between names. A path on this host can lead to several shares, or to none.

@@ -1,12 +1,12 @@
 //! `holdfast file why`: explains why a file keeps clients waiting.
 
 use clap::Args;
+use holdfast_admin::pb;
 
 use super::CommandResult;
 use super::file::{letters_of_access, paths, server_of};
 use super::json::Json;
 use super::node_selector::NodeSelector;
-use crate::admin::pb;
 
 /// Which file to explain.
 #[derive(Args)]

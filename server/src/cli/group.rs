@@ -1,13 +1,13 @@
 //! `holdfast group`: manages groups of the cluster's users.
 
 use clap::Subcommand;
+use holdfast_admin::pb;
 use holdfast_proto::types::FoldedName;
 
 use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on};
-use crate::admin::pb;
 
 /// Commands for groups.
 #[derive(Subcommand)]

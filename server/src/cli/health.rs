@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use holdfast_admin::pb::node::Standing;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{ENDS_SOON, date};
 use holdfast_host::clock::HostClock;
@@ -10,8 +12,6 @@ use holdfast_host::clock::HostClock;
 use super::block_on;
 use super::node_selector::NodeSelector;
 use super::status_warnings::reported_troubles;
-use crate::admin::pb::node::Standing;
-use crate::admin::{AdminClient, pb};
 
 /// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.
 const DOMAIN_CHECK_WAIT: Duration = Duration::from_secs(6);

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use holdfast_admin::pb;
+use holdfast_admin::pb::change_members_request::Change;
 
 use super::CommandResult;
 use super::argument_values::{new_node, node, node_address, seconds};
 use super::node_selector::{NodeSelector, done};
 use super::progress_wait::ProgressWait;
-use crate::admin::pb;
-use crate::admin::pb::change_members_request::Change;
 
 pub const ADD: &str = "Add a new node to the running cluster.\n\n\
     First create the data directory of the new node with `holdfast cluster init --join`, and start it with \

@@ -1,6 +1,7 @@
 //! `holdfast node`: commands for single nodes of a running cluster.
 
 use clap::{Args, Subcommand};
+use holdfast_admin::{AdminClient, pb};
 
 use super::argument_values::{node, seconds};
 use super::confirmation::confirm;
@@ -10,7 +11,6 @@ use super::node_selector::{NodeSelector, done};
 use super::progress_wait::ProgressWait;
 use super::status::{NODE_COLUMNS, NodeFilter, line_of, node_json};
 use super::{CommandResult, block_on, fencing};
-use crate::admin::{AdminClient, pb};
 
 /// Commands for nodes.
 #[derive(Subcommand)]

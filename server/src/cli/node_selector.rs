@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use holdfast_admin::AdminClient;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::VolumeId;
 
 use super::CommandResult;
-use crate::admin::AdminClient;
 
 /// Environment variable with the configuration file of the node to ask, if no argument names it.
 const VARIABLE: &str = "HOLDFAST_CONFIG";

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_admin::{Act, ActOutcome, Actor, ago, moment};
 use holdfast_cluster::ports::{Clock, Random};
 use holdfast_cluster::raft::Survivor;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
@@ -18,7 +19,6 @@ use holdfast_vfs::local::VolumeMark;
 use super::CommandResult;
 use super::confirmation::confirm;
 use super::node_selector::{ConfigFile, done};
-use crate::admin::{Act, ActOutcome, Actor, ago, moment};
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\
     A cluster decides nothing while half of its nodes or more are away. If their data directories still exist, start \

@@ -1,13 +1,13 @@
 //! `holdfast session`: lists and closes the sessions of clients.
 
 use clap::Subcommand;
+use holdfast_admin::pb;
 
 use super::argument_values::{node, session};
 use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::{CommandResult, block_on};
-use crate::admin::pb;
 
 /// Commands for sessions.
 #[derive(Subcommand)]

@@ -5,6 +5,7 @@ mod host_options;
 use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
+use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_node::doctor::mac_metadata;
 use holdfast_proto::types::{FoldedName, VolumeId};
@@ -19,7 +20,6 @@ use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, RevokeArguments};
 use super::{CommandResult, block_on, folder_access};
-use crate::admin::{AdminClient, AdminError, pb};
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const CA_TIMEOUT_MILLIS: u64 = 180_000;

@@ -1,6 +1,7 @@
 //! `holdfast share allow | deny | revoke | access`: who may use a share.
 
 use clap::Args;
+use holdfast_admin::pb;
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 
@@ -8,7 +9,6 @@ use super::CommandResult;
 use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
-use crate::admin::pb;
 
 /// What to allow, and to whom.
 #[derive(Args)]

@@ -1,6 +1,8 @@
 //! `holdfast status`: shows one node's view of its cluster.
 
 use clap::Args;
+use holdfast_admin::pb;
+use holdfast_admin::pb::node::Standing;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
@@ -10,8 +12,6 @@ use super::listing::Columns;
 use super::node_selector::NodeSelector;
 use super::share::TIMED_RISK;
 use super::{CommandResult, address, block_on, fencing, status_warnings};
-use crate::admin::pb;
-use crate::admin::pb::node::Standing;
 
 /// What to show.
 #[derive(Args)]

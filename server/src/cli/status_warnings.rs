@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_admin::pb;
+use holdfast_admin::pb::node::Standing;
 use holdfast_host::certificates::{ENDS_SOON, date};
 use holdfast_host::fence::FENCE_TROUBLE;
 use holdfast_node::coherence_status::COHERENCE_TROUBLE;
 
 use super::json::Json;
 use super::listing::printable;
-use crate::admin::pb;
-use crate::admin::pb::node::Standing;
 
 const DAY: u64 = 24 * 60 * 60;
 

@@ -1,6 +1,7 @@
 //! `holdfast user`: manages the users who may log on.
 
 use clap::{Args, Subcommand};
+use holdfast_admin::{check_stored_user_name, check_user_name, pb};
 use holdfast_proto::types::FoldedName;
 
 use super::argument_values::yes_or_no;
@@ -9,7 +10,6 @@ use super::listing::{Columns, ListFormat};
 use super::node_selector::{NodeSelector, done};
 use super::user_import::{self, ImportArguments};
 use super::{CommandResult, block_on, password};
-use crate::admin::{check_stored_user_name, check_user_name, pb};
 
 /// Commands for users.
 #[derive(Subcommand)]

@@ -1,12 +1,12 @@
 //! `holdfast why`: tells which rule lets a user use a file, or keeps the user from it.
 
 use clap::Args;
+use holdfast_admin::pb;
 
 use super::json::Json;
 use super::listing::{Columns, ListFormat};
 use super::node_selector::NodeSelector;
 use super::{CommandResult, block_on, file_paths};
-use crate::admin::pb;
 
 pub const LONG_ABOUT: &str = "Tell what a user may do with a file or folder, and which rule decides that.\n\n\
     The rules are the rights to the share, folders on the way, the attribute READONLY, and the access control list of \

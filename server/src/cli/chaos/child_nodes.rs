@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_host::fence::{Process, Signal};
 use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
@@ -15,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use super::fault::Fault;
 use super::nodes::{Error, Nodes};
 use super::timeline::Event;
-use crate::admin::{AdminClient, pb};
 use crate::cli::dev::layout::Layout;
 use crate::cli::dev::readiness::{self, Settled};
 use crate::cli::dev::supervisor::Processes;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -15,7 +16,6 @@ use super::fault::Fault;
 use super::nodes::{Error, Nodes};
 use super::strike::{Strike, Target};
 use super::timeline::Event;
-use crate::admin::{AdminClient, pb};
 use crate::cli::dev::readiness::{self, Settled};
 
 /// Time limit for a node to be drained, and for files to be closed.

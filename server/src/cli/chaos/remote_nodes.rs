@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::pb::fault_target::Answer;
+use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_host::folder::NodeFolder;
 use holdfast_proto::types::NodeId;
 use parking_lot::Mutex;
@@ -17,8 +19,6 @@ use tokio::time::{sleep, timeout};
 use super::fault::Fault;
 use super::nodes::{Error, Nodes};
 use super::timeline::{Event, Timeline};
-use crate::admin::pb::fault_target::Answer;
-use crate::admin::{AdminClient, AdminError, pb};
 use crate::cli::dev::readiness::{self, Settled};
 
 /// Time limit for a fault to begin, and for a node to end.

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::pb::fault_target::Answer;
+use holdfast_admin::pb::node::Standing;
+use holdfast_admin::{AdminClient, pb};
 use holdfast_cluster::ports::Random as _;
 use holdfast_host::folder::NodeFolder;
 use holdfast_host::random::HostRandom;
@@ -22,9 +25,6 @@ use super::strike::Target;
 use super::test_cluster::{Impossible, TestCluster};
 use super::test_share::{Place, TestShare};
 use super::timeline::Timeline;
-use crate::admin::pb::fault_target::Answer;
-use crate::admin::pb::node::Standing;
-use crate::admin::{AdminClient, pb};
 use crate::cli::dev::StopSignals;
 use crate::cli::dev::readiness::{self, Settled};
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use holdfast_admin::{AdminError, pb};
 use holdfast_host::folder::make_private_folder_like;
 use holdfast_proto::types::AccessMask;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::Cluster;
 use super::nodes::Error;
-use crate::admin::{AdminError, pb};
 
 /// Time limit for the share to get a new folder.
 const EMPTY_LIMIT: Duration = Duration::from_secs(60);

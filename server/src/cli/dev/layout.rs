@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use holdfast_admin::{check_share_name, check_user_name};
 use holdfast_cluster::ports::Random;
 use holdfast_host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NODE_DAYS};
 use holdfast_host::clock::HostClock;
@@ -23,7 +24,6 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::{DevArguments, ports as free_ports};
-use crate::admin::{check_share_name, check_user_name};
 use crate::cli::{DEFAULT_NAME, check_password, new_cluster_id};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_cluster::ports::Random;
 use holdfast_host::folder::NodeFolder;
 use holdfast_host::random::HostRandom;
@@ -11,7 +12,6 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 
 use super::layout::{Access, Layout};
-use crate::admin::{AdminClient, AdminError, pb};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

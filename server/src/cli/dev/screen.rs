@@ -6,6 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use holdfast_admin::pb;
 use holdfast_host::fence::LAST_WORDS;
 use holdfast_proto::types::NodeId;
 
@@ -14,7 +15,6 @@ use super::page::DevPage;
 use super::readiness::Settled;
 use super::supervisor::Event;
 use super::takeover::running_as;
-use crate::admin::pb;
 
 /// The text for the moment when every node serves.
 pub fn welcome(

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin::{AdminClient, pb};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_host::folder::NodeFolder;
@@ -12,7 +13,6 @@ use holdfast_proto::types::NodeId;
 use tokio::time::sleep;
 
 use super::screen;
-use crate::admin::{AdminClient, pb};
 use crate::cli::chaos::child_nodes::fencing_events;
 use crate::cli::chaos::timeline::{Event, Timeline};
 

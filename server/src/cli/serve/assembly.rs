@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::monitoring::{self, LogTimes};
+use holdfast_admin::{AdminService, BeforeJoin, Membership, NodeView};
 use holdfast_cluster::handle::Cluster;
 use holdfast_cluster::members::Member;
 use holdfast_cluster::ports::{Clock, Random};
@@ -41,8 +43,6 @@ use super::readmission::ReadmittedStorage;
 use super::storage::{Storage, Unserved, Volumes};
 use super::systemd::Reports;
 use super::{Held, identity, process, watchdog_device};
-use crate::admin::monitoring::{self, LogTimes};
-use crate::admin::{self, AdminService, BeforeJoin, Membership, NodeView};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -88,7 +88,7 @@ pub async fn run(
     monitoring::begin(config.metrics.as_ref(), &admin);
     let cluster_runtime = Arc::default();
     reports.begin(&admin, &cluster_runtime);
-    let admin = admin::serve(&held.folder, admin, stop.wait());
+    let admin = holdfast_admin::serve(&held.folder, admin, stop.wait());
     tokio::pin!(admin);
 
     let cluster_thread = raft::ClusterThread::begin()?;

@@ -183,6 +183,7 @@ mod tests {
     use std::fs::{self, File};
     use std::io::Write;
 
+    use holdfast_admin::AdminClient;
     use holdfast_host::folder::Beginning;
     use holdfast_proto::types::Guid;
     use rustix::fs::Mode;
@@ -190,7 +191,6 @@ mod tests {
     use tokio::time::{sleep, timeout};
 
     use super::*;
-    use crate::admin::AdminClient;
 
     const SOON: Duration = Duration::from_secs(5);
     const SETTINGS: &str = "[node]\nid = 1\nfolder = \"node\"\n[cluster]\nlisten = \"127.0.0.1:1\"\n\

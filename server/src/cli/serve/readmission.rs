@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::VolumesView;
 use holdfast_cluster::command::{NodeIdentity, StorageClient, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::ports::StorageCheck;
 use holdfast_cluster::signal::Signal;
@@ -14,7 +15,6 @@ use holdfast_host::fence::{FenceCycle, NodeFencer, end_process};
 use holdfast_proto::types::VolumeId;
 
 use super::storage::Storage;
-use crate::admin::VolumesView;
 
 pub struct ReadmittedStorage {
     pub volumes: Arc<Storage>,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use holdfast_admin::VolumesView;
 use holdfast_cluster::command::{Command, VolumeTrouble, VolumeTroubleKind};
 use holdfast_cluster::handle::{Cluster, SubmitError};
 use holdfast_cluster::outcome::{Outcome, Refusal};
@@ -27,7 +28,6 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::assembly::Error;
-use crate::admin::VolumesView;
 
 /// How often missing storage is looked for, and marks are compared with those of the cluster.
 const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,15 +10,15 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use holdfast_admin::AdminService;
+use holdfast_admin::pb;
+use holdfast_admin::pb::admin_server::Admin;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
 
-use crate::admin::AdminService;
-use crate::admin::pb;
-use crate::admin::pb::admin_server::Admin;
 use crate::cli::health;
 
 /// How often the status line of a node that serves is renewed.

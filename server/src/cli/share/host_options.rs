@@ -1,9 +1,9 @@
 //! Options of `share add` and `share set` for files that programs on the host also use.
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use holdfast_admin::pb;
 use holdfast_cluster::command::DirectoryLeases;
 
-use crate::admin::pb;
 use crate::cli::json::Json;
 
 pub(super) const FILE_MODE_HELP: &str = "Mode of new files on the host, in octal, such as 0660. With `default`, \

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use holdfast_admin::{AdminClient, AdminError, pb};
 use holdfast_host::folder::NodeFolder;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::admin::{AdminClient, AdminError, pb};
 use crate::cli::chaos::cluster::Cluster;
 
 /// How long a look counts as new.

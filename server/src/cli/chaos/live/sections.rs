@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_admin::pb;
+use holdfast_admin::pb::node::Standing;
 use parking_lot::Mutex;
 use quick_xml::escape::escape;
 
 use super::look::Look;
-use crate::admin::pb;
-use crate::admin::pb::node::Standing;
 use crate::cli::chaos::rounds::{Round, Verdict};
 use crate::cli::chaos::story;
 use crate::cli::chaos::strike::Strike;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::OnceLock;
 
+use holdfast_admin::monitoring::LogTimes;
+use holdfast_admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
 use holdfast_cluster::handle::Cluster as _;
 use holdfast_cluster::members::Member;
 use holdfast_host::certificates::Validity;
@@ -21,8 +23,6 @@ use holdfast_vfs::local::LocalVolume;
 use tempfile::TempDir;
 
 use super::*;
-use crate::admin::monitoring::LogTimes;
-use crate::admin::{AdminService, BeforeJoin, Membership, NodeView, VolumesView, serve};
 
 /// A node that leads and serves.
 struct Leader;

@@ -5,8 +5,8 @@ use std::{env, error::Error, fs};
 
 use prost::Message;
 
-const DEFINITION: &str = "../proto/proto/holdfast/admin.proto";
-const INCLUDE: &str = "../proto/proto";
+const DEFINITION: &str = "../../proto/proto/holdfast/admin.proto";
+const INCLUDE: &str = "../../proto/proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={DEFINITION}");

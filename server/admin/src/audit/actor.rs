@@ -38,7 +38,7 @@ impl Actor {
     }
 
     /// The client whose request is being handled.
-    pub(in crate::admin) async fn of_request() -> Actor {
+    pub(crate) async fn of_request() -> Actor {
         let Some(peer) = peer() else { return Actor::default() };
         let unnamed = Actor::with_ids(peer.uid(), Actor::pid_of_request());
         let copy = unnamed.clone();
@@ -51,7 +51,7 @@ impl Actor {
 
     /// The process id of the client whose request is being handled. The kernel reports 0 for a process that is outside
     /// the node's PID namespace.
-    pub(in crate::admin) fn pid_of_request() -> Option<i32> {
+    pub(crate) fn pid_of_request() -> Option<i32> {
         peer()?.pid().filter(|pid| *pid != 0)
     }
 
@@ -82,7 +82,7 @@ fn login_uid(pid: i32) -> Option<u32> {
 
 /// Wraps a gRPC service, so that each of its handlers can call [`Actor::of_request`].
 #[derive(Clone)]
-pub(in crate::admin) struct WithActor<S>(pub S);
+pub(crate) struct WithActor<S>(pub S);
 
 impl<S: NamedService> NamedService for WithActor<S> {
     const NAME: &'static str = S::NAME;

@@ -8,7 +8,7 @@ use holdfast_host::clock::HostClock;
 use tonic::{Code, Status};
 
 use super::AdminService;
-use crate::admin::audit::{Act, ActOutcome, Actor};
+use crate::audit::{Act, ActOutcome, Actor};
 
 /// The process id of a command that repeats its request until an act is complete, and that act.
 pub(super) type RepeatedAct = (Option<i32>, &'static str, String);

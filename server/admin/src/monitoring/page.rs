@@ -12,10 +12,10 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tonic::Request;
 
-use crate::admin::pb;
-use crate::admin::pb::admin_server::Admin;
-use crate::admin::pb::node::Standing;
-use crate::admin::service::AdminService;
+use crate::pb;
+use crate::pb::admin_server::Admin;
+use crate::pb::node::Standing;
+use crate::service::AdminService;
 
 pub const CONTENT_TYPE: &str = prometheus_text::CONTENT_TYPE;
 

@@ -14,10 +14,10 @@ use tonic::Status;
 
 use super::file::{GroupPart, SettingsFile, SharePart, UserPart};
 use super::problems::Problems;
-use crate::admin::pb;
-use crate::admin::pb::import_step::Kind;
-use crate::admin::refusals::{refused, unanswered};
-use crate::admin::users::members_by_group;
+use crate::pb;
+use crate::pb::import_step::Kind;
+use crate::refusals::{refused, unanswered};
+use crate::users::members_by_group;
 
 /// How many changes are submitted at the same time.
 const AT_A_TIME: usize = 32;

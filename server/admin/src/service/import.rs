@@ -4,10 +4,10 @@ use holdfast_cluster::command::Command;
 use tonic::Status;
 
 use super::{AdminService, share_of};
-use crate::admin::audit::Act;
-use crate::admin::names::{check_stored_group_name, check_stored_user_name};
-use crate::admin::settings::{self, Plan, Problems, SettingsFile};
-use crate::admin::{addresses, pb, volumes};
+use crate::audit::Act;
+use crate::names::{check_stored_group_name, check_stored_user_name};
+use crate::settings::{self, Plan, Problems, SettingsFile};
+use crate::{addresses, pb, volumes};
 
 /// Bytes of the problems in a reply: more than a line for each user that a cluster can hold.
 const REPLY_PROBLEM_BYTES: usize = 16 << 20;

@@ -4,7 +4,7 @@ use holdfast_cluster::command::{DirectoryLeases, ShareSettings};
 use holdfast_proto::types::VolumeId;
 use tonic::Status;
 
-use crate::admin::pb;
+use crate::pb;
 
 /// The settings that a request names. Name, volume, path and timeout are left to the caller to check.
 pub(super) fn settings_of(share: pb::Share) -> Result<ShareSettings, Status> {

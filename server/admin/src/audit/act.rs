@@ -12,15 +12,15 @@ use holdfast_proto::types::{AccessMask, SessionId, Sid};
 
 use super::actor::Actor;
 use super::{event_of, names_of};
-use crate::admin::share_access::Names;
-use crate::admin::{files, pb, settings};
+use crate::share_access::Names;
+use crate::{files, pb, settings};
 
 /// One administrative act. Empty texts are left out of the log.
 #[derive(Clone, Debug, Default)]
 pub struct Act {
-    pub(in crate::admin) event: &'static str,
+    pub(crate) event: &'static str,
     /// The name or number that the command names.
-    pub(in crate::admin) detail: String,
+    pub(crate) detail: String,
     share: String,
     /// The users, groups or nodes that the act affects.
     target: String,
@@ -80,19 +80,19 @@ impl Act {
     }
 
     /// An act on a node. `flags` are the command's options, and whether each is given.
-    pub(in crate::admin) fn on_node(event: &'static str, node: u64, flags: &[(&str, bool)]) -> Act {
+    pub(crate) fn on_node(event: &'static str, node: u64, flags: &[(&str, bool)]) -> Act {
         let given = flags.iter().filter(|(_, is_given)| *is_given).map(|(flag, _)| flag);
         Act::new(event, node.to_string()).target(format!("node {node}")).change(list(given))
     }
 
     /// An act on a session, whose user is the target.
-    pub(in crate::admin) fn on_session(event: &'static str, state: &State, id: u64) -> Act {
+    pub(crate) fn on_session(event: &'static str, state: &State, id: u64) -> Act {
         let session = state.session(SessionId(id));
         Act::new(event, id.to_string()).target(list(session.map(|session| &session.user)))
     }
 
     /// The closing of an open, whose user is the target.
-    pub(in crate::admin) fn of_closing(state: &State, id: u64) -> Act {
+    pub(crate) fn of_closing(state: &State, id: u64) -> Act {
         let act = Act::new("close file", id.to_string());
         let Some((_, open)) = state.opens().find(|(_, open)| open.id.0 == id) else { return act };
         let (share, path) = state.share_path(open);
@@ -102,7 +102,7 @@ impl Act {
         Act { share, ..act }.target(user).change(format!("close \"{path}\""))
     }
 
-    pub(in crate::admin) fn of_member_change(request: &pb::ChangeMembersRequest) -> Act {
+    pub(crate) fn of_member_change(request: &pb::ChangeMembersRequest) -> Act {
         use pb::change_members_request::Change;
         match &request.change {
             Some(Change::Add(add)) => {
@@ -116,7 +116,7 @@ impl Act {
     }
 
     /// Describes a command before it is submitted, by comparing it with the node's state.
-    pub(in crate::admin) fn of_command(node: &Node, command: &Command) -> Act {
+    pub(crate) fn of_command(node: &Node, command: &Command) -> Act {
         let state = node.cluster.state();
         let (event, detail) = event_of(command);
         let act = Act::new(event, detail);

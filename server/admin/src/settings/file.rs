@@ -16,8 +16,8 @@ use holdfast_proto::types::{AccessMask, Guid, Sid, VolumeId};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::admin::audit;
-use crate::admin::users::members_by_group;
+use crate::audit;
+use crate::users::members_by_group;
 
 /// The version of the format. Files with another one are refused.
 pub(super) const FORMAT: u32 = 1;
@@ -537,7 +537,7 @@ mod tests {
 
     /// The names of a message's fields, as its definition lists them.
     fn fields(file: &str, message: &str) -> Vec<String> {
-        let path = format!("{}/../proto/proto/holdfast/{file}", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/../../proto/proto/holdfast/{file}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(path).unwrap();
         let body = text.split(&format!("\nmessage {message} {{")).nth(1).expect("the message");
         let body = body.split("\n}").next().unwrap_or_default();
