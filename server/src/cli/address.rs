@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
+use holdfast_cli::argument_values::{floating_address, node};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 
-use super::argument_values::{floating_address, node};
 use super::fencing::or_null;
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
-use super::{CommandResult, block_on};
 
 /// Introduction of `holdfast address --help`.
 pub const LONG_ABOUT: &str = "Manage floating addresses, which move between nodes.\n\n\

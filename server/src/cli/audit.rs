@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::pb;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::audit::AuditKind;
 
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
-use super::{CommandResult, block_on};
 
 pub const LONG_ABOUT: &str = "Choose what the nodes write to their audit logs.\n\n\
     Each node writes lines of JSON to audit/audit.jsonl in its data directory. A file has at most 64 MiB; four older \

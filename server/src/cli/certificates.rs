@@ -5,6 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use holdfast_cli::CommandResult;
+use holdfast_cli::argument_values::{days, new_node};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{ConfigFile, done};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{
     AUTHORITY_DAYS, Authority, CertificateFolder, Described, NODE_DAYS, date, describe,
@@ -14,11 +18,8 @@ use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
 
-use super::argument_values::{days, new_node};
 use super::cluster::{new_cluster_id, parse_id};
-use super::json::Json;
-use super::node_selector::{ConfigFile, done};
-use super::{CommandResult, token};
+use super::token;
 
 /// Introduction of `holdfast cluster certificates --help`.
 pub const LONG_ABOUT: &str = "Create and replace the certificates with which nodes authenticate each other.\n\n\

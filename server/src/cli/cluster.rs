@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueEnum};
+use holdfast_cli::argument_values::volume;
+use holdfast_cli::node_selector::{ConfigFile, NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::ports::Random;
 use holdfast_host::certificates::{Authority, CertificateFolder, NODE_DAYS};
 use holdfast_host::clock::HostClock;
@@ -11,14 +14,12 @@ use holdfast_host::folder::{Beginning, NodeFolder, make_private_folder_like};
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::Guid;
 
-use super::argument_values::volume;
 use super::certificates::{self, CertificatesCommand};
 use super::config::founders;
 use super::confirmation::confirm;
-use super::node_selector::{ConfigFile, NodeSelector, done};
 use super::recover::{self, RecoverArguments};
 use super::settings::{self, ExportArguments, ImportArguments};
-use super::{CommandResult, block_on, token};
+use super::token;
 
 /// Commands for a cluster as a whole.
 #[derive(Subcommand)]

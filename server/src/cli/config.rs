@@ -5,12 +5,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use holdfast_cli::node_selector::{ConfigFile, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::certificates::CertificateFolder;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::{FenceContext, NodeFencer};
-
-use super::node_selector::{ConfigFile, done};
-use super::{CommandResult, block_on};
 
 /// Commands for settings files.
 #[derive(Subcommand)]

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::ConfigFile;
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::folder::NodeFolder;
 use holdfast_node::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
 use tokio::time::sleep;
 
-use super::json::Json;
-use super::node_selector::ConfigFile;
 use crate::cli::dev;
 use progress::ProgressPrinter;
 

@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, pb};
+use holdfast_cli::argument_values::yes_or_no;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_cluster::ports::Random;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
 use tokio::time::Instant;
-
-use super::argument_values::yes_or_no;
-use super::json::Json;
-use super::node_selector::{NodeSelector, done};
-use super::{CommandResult, block_on, password};
 
 /// How long a command waits until the node uses a new keytab. Problems that remain are then reported.
 const KEYTAB_USED_WAIT: Duration = Duration::from_secs(2);

@@ -3,9 +3,8 @@
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::fencing::Means;
+use holdfast_cli::json::Json;
 use holdfast_proto::types::{DateTime, FileTime};
-
-use super::json::Json;
 
 /// A line for each proof, and for each incarnation without one.
 pub fn text(status: &pb::StatusReply, shows: impl Fn(u64) -> bool) -> String {

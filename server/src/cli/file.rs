@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use clap::Subcommand;
 use holdfast_admin::{AdminClient, pb};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::{AccessMask, FoldedName, ShareAccess};
 
+use super::file_paths;
 use super::file_use::{self, WhyArguments};
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
-use super::{CommandResult, block_on, file_paths};
 
 /// Commands for open files.
 #[derive(Subcommand)]

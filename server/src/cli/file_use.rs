@@ -2,11 +2,11 @@
 
 use clap::Args;
 use holdfast_admin::pb;
+use holdfast_cli::CommandResult;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::NodeSelector;
 
-use super::CommandResult;
 use super::file::{letters_of_access, paths, server_of};
-use super::json::Json;
-use super::node_selector::NodeSelector;
 
 /// Which file to explain.
 #[derive(Args)]

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use holdfast_admin::pb::node::Standing;
 use holdfast_admin::{AdminClient, pb};
+use holdfast_cli::block_on;
+use holdfast_cli::node_selector::NodeSelector;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::certificates::{ENDS_SOON, date};
 use holdfast_host::clock::HostClock;
 
-use super::block_on;
-use super::node_selector::NodeSelector;
 use super::status_warnings::reported_troubles;
 
 /// How long the node may take to check its domain. Monitoring systems usually wait 10 s for a check.

@@ -4,8 +4,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-
-use super::json::Json;
+use holdfast_cli::json::Json;
 
 /// Headings of a table, each with a function that returns the cell of an item.
 pub type Columns<'c, T> = &'c [(&'static str, fn(&T) -> String)];

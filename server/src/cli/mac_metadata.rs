@@ -4,13 +4,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use holdfast_cli::node_selector::done;
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::LocalVolume;
 use holdfast_vfs::mac_metadata::go_through;
 use holdfast_vfs::{Issuer, Vfs, VolumePath};
-
-use super::node_selector::done;
-use super::{CommandResult, block_on};
 
 pub const LONG_ABOUT: &str = "Take over tags and resource forks that Samba stored for Macs.\n\n\
     By default, Samba keeps the Finder's tags in an extended attribute, and resource forks in files whose names begin \

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::change_members_request::Change;
+use holdfast_cli::CommandResult;
+use holdfast_cli::argument_values::{new_node, node, node_address, seconds};
+use holdfast_cli::node_selector::{NodeSelector, done};
 
-use super::CommandResult;
-use super::argument_values::{new_node, node, node_address, seconds};
-use super::node_selector::{NodeSelector, done};
 use super::progress_wait::ProgressWait;
 
 pub const ADD: &str = "Add a new node to the running cluster.\n\n\

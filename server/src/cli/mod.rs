@@ -2,7 +2,6 @@
 
 mod address;
 mod announce;
-mod argument_values;
 mod audit;
 mod bench;
 mod certificates;
@@ -23,16 +22,13 @@ mod file_use;
 mod folder_access;
 mod group;
 mod health;
-mod json;
 mod listing;
 mod mac_metadata;
 mod members;
 #[cfg(not(madsim))]
 mod mount_helper;
 mod node;
-mod node_selector;
 mod packaging;
-mod password;
 mod progress_wait;
 mod recover;
 #[cfg(not(madsim))]
@@ -41,10 +37,8 @@ mod session;
 mod settings;
 mod share;
 mod share_access;
-mod share_address;
 mod status;
 mod status_warnings;
-mod stop_signal;
 mod token;
 mod usage_hints;
 mod user;
@@ -60,11 +54,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use holdfast_host::broken_pipe::end_with_the_reader;
 
-/// Result of a command. [`main`] prints the error, if there is one.
-pub type CommandResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
-
 pub use cluster::{DEFAULT_NAME, new_cluster_id};
-pub use password::check as check_password;
 
 #[derive(Parser)]
 #[command(
@@ -238,13 +228,6 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, clap::E
     let words = usage_hints::reordered(words.into_iter().collect());
     Arguments::try_parse_from(&words)
         .map_err(|error| usage_hints::with_remedy(error, &Arguments::command(), &words))
-}
-
-/// Runs a short command that talks to a node.
-fn block_on<T>(
-    command: impl Future<Output = Result<T, Box<dyn std::error::Error + Send + Sync>>>,
-) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(command)
 }
 
 #[cfg(test)]

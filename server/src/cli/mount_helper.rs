@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
+use holdfast_cli::node_selector::{ConfigFile, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::fence::unfence;
 use holdfast_host::mounts::{self, MountTable, RemountRequest, Unmount};
 use holdfast_proto::types::VolumeId;
 use tokio::time::sleep;
 
-use super::node_selector::{ConfigFile, done};
 use super::serve::log_to_stderr;
-use super::{CommandResult, block_on};
 
 pub const LONG_ABOUT: &str = "Mount volumes anew after this host was fenced.\n\n\
     Runs as root beside `holdfast serve`; the package starts it as holdfast-mount.service. It serves the volumes with \

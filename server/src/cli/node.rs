@@ -2,15 +2,16 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::{AdminClient, pb};
+use holdfast_cli::argument_values::{node, seconds};
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 
-use super::argument_values::{node, seconds};
 use super::confirmation::confirm;
+use super::fencing;
 use super::listing::ListFormat;
 use super::members::{self, AddArguments, RemoveArguments, ReplaceArguments};
-use super::node_selector::{NodeSelector, done};
 use super::progress_wait::ProgressWait;
 use super::status::{NODE_COLUMNS, NodeFilter, line_of, node_json};
-use super::{CommandResult, block_on, fencing};
 
 /// Commands for nodes.
 #[derive(Subcommand)]

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-
-use super::CommandResult;
+use holdfast_cli::CommandResult;
 
 pub const COMPLETIONS_HELP: &str = "For the current shell:\n  source <(holdfast completions bash)\n\n\
     For good:\n  \

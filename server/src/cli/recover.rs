@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_admin::{Act, ActOutcome, Actor, ago, moment};
+use holdfast_cli::CommandResult;
+use holdfast_cli::node_selector::{ConfigFile, done};
 use holdfast_cluster::ports::{Clock, Random};
 use holdfast_cluster::raft::Survivor;
 use holdfast_cluster::raft::startup::recovery::RecoveryError;
@@ -16,9 +18,7 @@ use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId, VolumeId};
 use holdfast_vfs::local::VolumeMark;
 
-use super::CommandResult;
 use super::confirmation::confirm;
-use super::node_selector::{ConfigFile, done};
 
 pub const LONG_ABOUT: &str = "Continue with one node after most nodes are lost for good.\n\n\
     A cluster decides nothing while half of its nodes or more are away. If their data directories still exist, start \

@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use holdfast_admin::pb;
+use holdfast_cli::argument_values::{node, session};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 
-use super::argument_values::{node, session};
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
-use super::{CommandResult, block_on};
 
 /// Commands for sessions.
 #[derive(Subcommand)]

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::import_step::Kind;
+use holdfast_cli::CommandResult;
+use holdfast_cli::node_selector::{NodeSelector, done};
 use holdfast_host::folder::write_whole;
 use holdfast_input::SizeLimit;
 
-use super::CommandResult;
 use super::confirmation::confirm;
-use super::node_selector::{NodeSelector, done};
 
 pub const EXPORT: &str = "Write users, shares, floating addresses and settings of the cluster to a file.\n\n\
     The file contains the password hashes of the users: keep it secret. Only you can read it. People can edit it, and \

@@ -6,6 +6,10 @@ use std::path::Path;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_cli::argument_values::{client_wait, volume, yes_or_no};
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::command::DirectoryLeases;
 use holdfast_node::doctor::mac_metadata;
 use holdfast_proto::types::{FoldedName, VolumeId};
@@ -14,12 +18,9 @@ use holdfast_vfs::local::LocalVolume;
 
 use self::host_options::ModeOption;
 use super::announce::{self, AnnounceArguments};
-use super::argument_values::{client_wait, volume, yes_or_no};
-use super::json::Json;
+use super::folder_access;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
 use super::share_access::{self, AccessArguments, AllowArguments, DenyArguments, RevokeArguments};
-use super::{CommandResult, block_on, folder_access};
 
 /// How long a persistent open waits for its client, unless the command line sets another time.
 pub const CA_TIMEOUT_MILLIS: u64 = 180_000;

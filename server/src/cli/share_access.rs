@@ -2,13 +2,13 @@
 
 use clap::Args;
 use holdfast_admin::pb;
+use holdfast_cli::CommandResult;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
 use holdfast_node::access::{SHARE_CHANGE, SHARE_READ};
 use holdfast_proto::types::AccessMask;
 
-use super::CommandResult;
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
 
 /// What to allow, and to whom.
 #[derive(Args)]

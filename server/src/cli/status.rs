@@ -3,15 +3,16 @@
 use clap::Args;
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_proto::types::Guid;
 
-use super::json::Json;
 use super::listing::Columns;
-use super::node_selector::NodeSelector;
 use super::share::TIMED_RISK;
-use super::{CommandResult, address, block_on, fencing, status_warnings};
+use super::{address, fencing, status_warnings};
 
 /// What to show.
 #[derive(Args)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use holdfast_admin::pb;
 use holdfast_admin::pb::node::Standing;
+use holdfast_cli::json::Json;
 use holdfast_host::certificates::{ENDS_SOON, date};
 use holdfast_host::fence::FENCE_TROUBLE;
 use holdfast_node::coherence_status::COHERENCE_TROUBLE;
 
-use super::json::Json;
 use super::listing::printable;
 
 const DAY: u64 = 24 * 60 * 60;

@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_cli::CommandResult;
+use holdfast_cli::argument_values::{days, hours, new_node};
+use holdfast_cli::node_selector::ConfigFile;
 use holdfast_cluster::raft::fetch_parcel;
 use holdfast_host::certificates::{
     Authority, CertificateFolder, NODE_DAYS, ParcelFolder, Token, describe,
@@ -19,10 +22,7 @@ use holdfast_input::SizeLimit;
 use holdfast_proto::types::{Guid, NodeId};
 use zeroize::Zeroizing;
 
-use super::CommandResult;
-use super::argument_values::{days, hours, new_node};
 use super::certificates::bearer;
-use super::node_selector::ConfigFile;
 
 /// Arguments of `holdfast cluster certificates token`.
 #[derive(Args)]

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
+use holdfast_cli::argument_values::yes_or_no;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::{NodeSelector, done};
+use holdfast_cli::{CommandResult, block_on, password};
 use holdfast_proto::types::FoldedName;
 
-use super::argument_values::yes_or_no;
-use super::json::Json;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::{NodeSelector, done};
 use super::user_import::{self, ImportArguments};
-use super::{CommandResult, block_on, password};
 
 /// Commands for users.
 #[derive(Subcommand)]

@@ -5,11 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_admin::{check_stored_user_name, check_user_name, pb};
+use holdfast_cli::CommandResult;
+use holdfast_cli::node_selector::{NodeSelector, done};
 use holdfast_input::SizeLimit;
 use holdfast_proto::types::FoldedName;
-
-use super::CommandResult;
-use super::node_selector::{NodeSelector, done};
 
 pub const LONG_ABOUT: &str = "Add users of a Samba server with their passwords, from the output of `pdbedit -Lw`.\n\n\
     Either all users of the file are added or none. Accounts of computers and accounts without a password are left out, \

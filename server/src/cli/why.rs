@@ -2,11 +2,12 @@
 
 use clap::Args;
 use holdfast_admin::pb;
+use holdfast_cli::json::Json;
+use holdfast_cli::node_selector::NodeSelector;
+use holdfast_cli::{CommandResult, block_on};
 
-use super::json::Json;
+use super::file_paths;
 use super::listing::{Columns, ListFormat};
-use super::node_selector::NodeSelector;
-use super::{CommandResult, block_on, file_paths};
 
 pub const LONG_ABOUT: &str = "Tell what a user may do with a file or folder, and which rule decides that.\n\n\
     The rules are the rights to the share, folders on the way, the attribute READONLY, and the access control list of \

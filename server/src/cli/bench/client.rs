@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cli::share_address::Server;
 use holdfast_client::connection::{Connection, Leases, Watcher};
 use holdfast_client::{Exchange, LoggedOn, Logon, LogonError, LogonStep, Offer, Patience};
 use holdfast_cluster::ports::{Clock, Random as _};
@@ -23,8 +24,6 @@ use holdfast_proto::{NtStatus, Opcode};
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
-
-use crate::cli::share_address::Server;
 
 /// Time limit for a connection, and for the first response.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_cli::stop_signal::Stop;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::client::RequestError;
 use super::latencies::Latencies;
-use crate::cli::stop_signal::Stop;
 
 /// Operations that were carried out.
 pub struct Load {
@@ -101,8 +101,9 @@ async fn joined(mut tasks: JoinSet<Result<(), RequestError>>) -> Result<(), Requ
 
 #[cfg(test)]
 mod tests {
+    use holdfast_cli::share_address::Server;
+
     use super::*;
-    use crate::cli::share_address::Server;
 
     fn run<T>(work: impl Future<Output = T>) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

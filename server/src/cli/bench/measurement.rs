@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use futures::future::{join_all, try_join_all};
+use holdfast_cli::share_address::Server;
+use holdfast_cli::stop_signal::Stop;
 use holdfast_proto::types::SessionId;
 
 use super::client::{Account, Client, RequestError, new_guid};
@@ -14,8 +16,6 @@ use super::load::Load;
 use super::opens::Handle;
 use super::progress::Progress;
 use super::{lease_breaks, listings, opens, reconnects, transfers};
-use crate::cli::share_address::Server;
-use crate::cli::stop_signal::Stop;
 
 /// What can be measured. The names are arguments and fields of the JSON output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

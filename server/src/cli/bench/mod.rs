@@ -18,13 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use holdfast_cli::share_address::{self, ShareAddress};
+use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::{CommandResult, argument_values, password};
 use holdfast_proto::NtStatus;
 use holdfast_proto::types::SessionId;
 use tokio::time::{Instant, sleep};
 
-use super::share_address::{self, ShareAddress};
-use super::stop_signal::Stop;
-use super::{CommandResult, argument_values, password};
 use client::{Account, Client, RequestError, new_guid};
 use folder::Folder;
 use measurement::{Bench, Measured, Measurement, NoFigures};

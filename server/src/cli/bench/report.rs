@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use holdfast_cli::json::Json;
 use holdfast_client::LoggedOn;
 use holdfast_proto::crypto::{Cipher, SigningAlgorithm};
 use holdfast_proto::msg::tree_connect::ShareCapabilities;
 use holdfast_proto::types::Dialect;
 
 use super::measurement::{Bench, Figures, Measured, Measurement, NoFigures};
-use crate::cli::json::Json;
 
 /// The headings above [`line`].
 pub const HEADINGS: &str = "MEASUREMENT             RATE      MEDIAN        99 %";

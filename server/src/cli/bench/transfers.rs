@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use holdfast_cli::stop_signal::Stop;
 use holdfast_cluster::ports::Random as _;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::Opcode;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use super::client::{Client, RequestError, creating, new_guid};
 use super::load::{each, repeat};
 use super::measurement::{Bench, Clients, Figures, Measured};
-use crate::cli::stop_signal::Stop;
 
 /// Requests that a client has on the way at the same time, as clients do when they copy a file.
 const DEPTH: usize = 4;

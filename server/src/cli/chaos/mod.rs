@@ -33,6 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_cli::node_selector::RunningNode;
+use holdfast_cli::{CommandResult, argument_values};
 use holdfast_cluster::ports::Random as _;
 use holdfast_host::config::NODES_MAX;
 use holdfast_host::folder::NodeFolder;
@@ -41,8 +43,6 @@ use tokio::time::Instant;
 
 use super::dev::StopSignals;
 use super::dev::screen::quoted;
-use super::node_selector::RunningNode;
-use super::{CommandResult, argument_values};
 use fault::Fault;
 use live::{Board, LivePage};
 use nodes::Error;

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use holdfast_admin::{check_share_name, check_user_name};
+use holdfast_cli::password;
 use holdfast_cluster::ports::Random;
 use holdfast_host::certificates::{AUTHORITY_DAYS, Authority, CertificateFolder, NODE_DAYS};
 use holdfast_host::clock::HostClock;
@@ -24,7 +25,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::{DevArguments, ports as free_ports};
-use crate::cli::{DEFAULT_NAME, check_password, new_cluster_id};
+use crate::cli::{DEFAULT_NAME, new_cluster_id};
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -58,7 +59,7 @@ impl Access {
             check_user_name(user)?;
         }
         if let Some(password) = &arguments.password {
-            check_password(password)?;
+            password::check(password)?;
         }
         Ok(Access {
             share: arguments.share.clone(),

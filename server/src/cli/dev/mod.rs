@@ -19,13 +19,13 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clap::Args;
+use holdfast_cli::CommandResult;
 use holdfast_cluster::ports::Clock;
 use holdfast_host::clock::HostClock;
 use holdfast_host::config::{FenceCommand, FenceMethod, FenceSettings, FenceUse, NODES_MAX};
 use holdfast_host::folder::write_whole;
 use tokio::sync::{mpsc, watch};
 
-use crate::cli::CommandResult;
 use crate::cli::chaos::child_nodes::ChildNodes;
 use crate::cli::chaos::cluster::Cluster;
 use crate::cli::chaos::timeline::{Event as Happened, Timeline};

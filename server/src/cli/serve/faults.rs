@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_cli::{CommandResult, block_on};
 use holdfast_host::fence::{FenceLog, FenceMeans, FenceRecord, Process, Signal, process_start};
 use holdfast_node::faults::{FaultPort, FencedNode, NodeFault};
 use rustix::process::{getpid, kill_process};
 use tokio::time::{sleep, timeout};
-
-use crate::cli::{CommandResult, block_on};
 
 /// Time until a fault begins. The node answers the request before.
 const ANSWER_TIME: Duration = Duration::from_millis(100);

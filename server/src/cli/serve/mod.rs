@@ -17,6 +17,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_cli::CommandResult;
+use holdfast_cli::node_selector::ConfigFile;
 use holdfast_cluster::command::NodeIdentity;
 use holdfast_cluster::ports::Clock;
 use holdfast_cluster::raft::{Snapshots, StartError};
@@ -29,8 +31,6 @@ use holdfast_proto::types::VolumeId;
 use holdfast_vfs::local::BLOCKING_THREADS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::CommandResult;
-use crate::cli::node_selector::ConfigFile;
 use assembly::Ended;
 pub use faults::{FreezeArguments, freeze_process};
 pub use process::log_to_stderr;

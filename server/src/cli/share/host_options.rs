@@ -2,9 +2,8 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use holdfast_admin::pb;
+use holdfast_cli::json::Json;
 use holdfast_cluster::command::DirectoryLeases;
-
-use crate::cli::json::Json;
 
 pub(super) const FILE_MODE_HELP: &str = "Mode of new files on the host, in octal, such as 0660. With `default`, \
     they get what their directory's default ACL gives, and 0600 without one. The rights of SMB clients do not change";

@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
+use holdfast_cli::share_address::{self, ShareAddress};
+use holdfast_cli::stop_signal::Stop;
+use holdfast_cli::{argument_values, password};
 use holdfast_cluster::ports::Random;
 use holdfast_host::random::HostRandom;
 use holdfast_input::SizeLimit;
@@ -22,9 +25,6 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::share_address::{self, ShareAddress};
-use super::stop_signal::Stop;
-use super::{argument_values, password};
 use report::Tally;
 
 pub const LONG_ABOUT: &str = "Test whether a server gives the answers of one correct SMB server, on this cluster or any \
@@ -165,7 +165,7 @@ impl Script {
 pub fn run(arguments: &VerifyArguments) -> ExitCode {
     let verified = Script::of(arguments).and_then(|script| {
         let password = password::read(&arguments.user)?;
-        super::block_on(verify(arguments, password, &script))
+        holdfast_cli::block_on(verify(arguments, password, &script))
     });
     match verified {
         Ok(tally) if tally.violation.is_some() => ExitCode::from(VIOLATED),

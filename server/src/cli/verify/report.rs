@@ -3,11 +3,10 @@
 use std::io::Write;
 use std::time::Duration;
 
+use holdfast_cli::stop_signal::Stop;
 use holdfast_model::deviation::Tolerances;
 use holdfast_model::history::Topology;
 use holdfast_model::player::{Doubt, Outcome, Verdict, Violation, WorkspaceError};
-
-use crate::cli::stop_signal::Stop;
 
 /// Prints a line. Without a reader, it is of no use to go on.
 pub fn print(line: &str, stop: &Stop) {

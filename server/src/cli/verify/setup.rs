@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use holdfast_cli::share_address::Server;
 use holdfast_cluster::ports::Random;
 use holdfast_host::random::HostRandom;
 use holdfast_model::campaign::Campaign;
@@ -12,7 +13,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::{Error, VerifyArguments};
-use crate::cli::share_address::Server;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 

@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use holdfast_cli::CommandResult;
 
 use super::fault::Fault;
 use super::rounds::{Rehearsed, Round};
 use super::strike::{Begin, Strike, Target};
 use super::test_cluster::Impossible;
-use crate::cli::CommandResult;
 use crate::cli::dev::screen::{program, quoted};
 
 /// The forms in which results are wanted.

@@ -1,0 +1,18 @@
+//! What the subcommands of `holdfast` share: argument parsers, prompts, signals and JSON output.
+
+pub mod argument_values;
+pub mod json;
+pub mod node_selector;
+pub mod password;
+pub mod share_address;
+pub mod stop_signal;
+
+/// Result of a command. `main` prints the error, if there is one.
+pub type CommandResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// Runs a short command that talks to a node.
+pub fn block_on<T>(
+    command: impl Future<Output = Result<T, Box<dyn std::error::Error + Send + Sync>>>,
+) -> Result<T, Box<dyn std::error::Error + Send + Sync>> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(command)
+}
