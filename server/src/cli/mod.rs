@@ -3,7 +3,6 @@
 mod address;
 mod announce;
 mod audit;
-mod bench;
 mod certificates;
 #[cfg(not(madsim))]
 mod chaos;
@@ -143,8 +142,8 @@ enum Command {
     #[command(long_about = doctor::LONG_ABOUT, after_help = doctor::AFTER_HELP)]
     Doctor(doctor::DoctorArguments),
     /// Measure how fast a share is, on this cluster or any other SMB 3 server
-    #[command(long_about = bench::LONG_ABOUT, after_help = bench::AFTER_HELP)]
-    Bench(bench::BenchArguments),
+    #[command(long_about = holdfast_bench::LONG_ABOUT, after_help = holdfast_bench::AFTER_HELP)]
+    Bench(holdfast_bench::BenchArguments),
     /// Test whether every answer of a share is right, on this cluster or any other SMB 3 server
     #[command(long_about = verify::LONG_ABOUT, after_help = verify::AFTER_HELP)]
     Verify(verify::VerifyArguments),
@@ -201,7 +200,7 @@ pub fn main() -> ExitCode {
         Command::Audit(command) => audit::run(command),
         Command::Address(command) => address::run(command),
         Command::Node(command) => node::run(command),
-        Command::Bench(arguments) => bench::run(arguments),
+        Command::Bench(arguments) => holdfast_bench::run(arguments),
         Command::Completions(arguments) => {
             packaging::print_completions(&arguments, Arguments::command())
         }
