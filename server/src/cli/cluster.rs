@@ -9,6 +9,7 @@ use holdfast_cli::{CommandResult, block_on};
 use holdfast_cluster::ports::Random;
 use holdfast_host::certificates::{Authority, CertificateFolder, NODE_DAYS};
 use holdfast_host::clock::HostClock;
+use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};
 use holdfast_host::config::NodeConfig;
 use holdfast_host::folder::{Beginning, NodeFolder, make_private_folder_like};
 use holdfast_host::random::HostRandom;
@@ -123,9 +124,6 @@ pub enum EncryptionRule {
     Required,
     PerShare,
 }
-
-/// Name of a cluster, unless another one is chosen.
-pub const DEFAULT_NAME: &str = "HOLDFAST";
 
 pub fn run(command: ClusterCommand) -> CommandResult {
     match command {
@@ -287,15 +285,6 @@ fn command_for_others(id: Guid, name: &str, authority: Option<&Path>) -> String 
     };
     let name = if name == DEFAULT_NAME { String::new() } else { format!(" --name {name}") };
     format!("holdfast cluster init --config FILE {which}{name}")
-}
-
-/// Generates a random GUID, with the version bits for that ([MS-DTYP] 2.3.4; RFC 4122 4.4).
-pub fn new_cluster_id(random: &dyn Random) -> Guid {
-    let mut bytes = [0; 16];
-    random.fill(&mut bytes);
-    bytes[7] = bytes[7] & 0x0f | 0x40;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    Guid(bytes)
 }
 
 pub(super) fn parse_id(text: &str) -> Result<Guid, String> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use holdfast_admin::{AdminClient, AdminError, finding_from_wire, pb};
+use holdfast_chaos::dev;
 use holdfast_cli::json::Json;
 use holdfast_cli::node_selector::ConfigFile;
 use holdfast_host::clock::HostClock;
@@ -15,7 +16,6 @@ use holdfast_host::folder::NodeFolder;
 use holdfast_node::doctor::{Finding, Level, cephfs_fence, domain, host, reach, verdict};
 use tokio::time::sleep;
 
-use crate::cli::dev;
 use progress::ProgressPrinter;
 
 /// How often the node is asked what its examination is doing.

@@ -4,14 +4,10 @@ mod address;
 mod announce;
 mod audit;
 mod certificates;
-#[cfg(not(madsim))]
-mod chaos;
 mod cluster;
 mod config;
 mod confirmation;
 mod core_dumps;
-#[cfg(not(madsim))]
-pub mod dev;
 mod doctor;
 mod domain;
 mod fencing;
@@ -53,8 +49,6 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use holdfast_host::broken_pipe::end_with_the_reader;
 
-pub use cluster::{DEFAULT_NAME, new_cluster_id};
-
 #[derive(Parser)]
 #[command(
     name = "holdfast",
@@ -78,11 +72,11 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Start a whole cluster on this machine, to try Holdfast
-    #[command(long_about = dev::LONG_ABOUT)]
-    Dev(dev::DevArguments),
+    #[command(long_about = holdfast_chaos::dev::LONG_ABOUT)]
+    Dev(holdfast_chaos::dev::DevArguments),
     /// Test whether a program survives failovers and other faults of its file server
-    #[command(long_about = chaos::LONG_ABOUT, after_help = chaos::AFTER_HELP)]
-    Chaos(chaos::ChaosArguments),
+    #[command(long_about = holdfast_chaos::LONG_ABOUT, after_help = holdfast_chaos::AFTER_HELP)]
+    Chaos(holdfast_chaos::ChaosArguments),
     /// Run one node
     #[command(long_about = "Run one node.\n\n\
         `holdfast cluster init` must have created its data directory.\n\n\
@@ -182,8 +176,8 @@ pub fn main() -> ExitCode {
         end_with_the_reader();
     }
     let done = match command {
-        Command::Dev(arguments) => dev::run(arguments),
-        Command::Chaos(arguments) => chaos::run(arguments),
+        Command::Dev(arguments) => holdfast_chaos::dev::run(arguments),
+        Command::Chaos(arguments) => holdfast_chaos::run(arguments),
         Command::Serve(arguments) => serve::run(arguments),
         Command::MountHelper(arguments) => mount_helper::run(&arguments),
         Command::FreezeProcess(arguments) => serve::freeze_process(&arguments),

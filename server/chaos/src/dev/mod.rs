@@ -1,0 +1,239 @@
+//! `holdfast dev`: a whole cluster on one machine, to try things out and to test against.
+//!
+//! Each node is a process of its own that runs this program as `serve`, as in a real cluster. This
+//! module creates the folders, starts the processes, restarts them when they end, and ends them all
+//! with itself.
+
+mod page;
+pub(super) mod screen;
+mod takeover;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use clap::Args;
+use holdfast_admin::{check_share_name, check_user_name};
+use holdfast_cli::CommandResult;
+use holdfast_cli::password;
+use holdfast_cluster::ports::Clock;
+use holdfast_host::clock::HostClock;
+use holdfast_host::config::{FenceCommand, FenceMethod, FenceSettings, FenceUse, NODES_MAX};
+use holdfast_host::folder::write_whole;
+use tokio::sync::{mpsc, watch};
+
+use crate::child_nodes::ChildNodes;
+use crate::cluster::Cluster;
+use crate::local_cluster::layout::{Access, ClientPorts, Layout};
+use crate::local_cluster::stop_signals::StopSignals;
+use crate::local_cluster::supervisor::{Event, Processes, Supervisor};
+use crate::local_cluster::{FAILED_STARTS_MAX, SHUTDOWN_WAIT};
+use crate::timeline::{Event as Happened, Timeline};
+use page::DevPage;
+
+/// Introduction of `holdfast dev --help`.
+pub const LONG_ABOUT: &str = "Start a whole cluster on this machine, to try things out.\n\n\
+    Three nodes, each a process of its own, serve one share over one folder. Node 1 listens on \
+    127.0.0.1, node 2 on 127.0.0.2, and so on, all on one port. Kill one, freeze one, and watch \
+    what was open through it go on through another. A node that ends is started again.\n\n\
+    With --tls the nodes talk to each other as those of different hosts do; the cluster's authority \
+    is then DIR/authority, and node 1's certificates are DIR/certificates/node1.\n\n\
+    Ctrl-C ends all nodes. Without --dir everything is then gone; with it, the same cluster is \
+    there the next time.";
+
+/// True if `folder` is a dev cluster's: no important data depends on it.
+pub fn is_dev_folder(folder: &Path) -> bool {
+    folder.join(crate::local_cluster::layout::REMEMBERED).is_file()
+}
+
+/// Arguments of `holdfast dev`.
+#[derive(Args)]
+pub struct DevArguments {
+    /// How many nodes; 3 unless the folder already holds a cluster
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
+    nodes: Option<u8>,
+    /// Keep everything in this folder; a cluster that is there already goes on
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// The port on which clients connect, on every node
+    #[arg(long, value_name = "PORT", default_value_t = 4451, value_parser = clap::value_parser!(u16).range(1..))]
+    smb_port: u16,
+    /// Tell clients on this port of every node when another one is lost (see docs/witness.md)
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    witness_port: Option<u16>,
+    /// Also answer on port 135, where clients ask for that port. Needs root
+    #[arg(long, requires = "witness_port")]
+    endpoint_mapper: bool,
+    /// The user to log on as
+    #[arg(long, value_name = "USER")]
+    user: Option<String>,
+    /// The user's password; made up if left out
+    #[arg(long, value_name = "PASSWORD")]
+    password: Option<String>,
+    /// The share, continuously available
+    #[arg(long, value_name = "NAME", default_value = "demo")]
+    share: String,
+    /// Write this file when every node serves
+    #[arg(long, value_name = "FILE")]
+    ready_file: Option<PathBuf>,
+    /// Do not start nodes again that end
+    #[arg(long)]
+    no_respawn: bool,
+    /// Have the nodes talk TLS to each other, with certificates made for this cluster
+    #[arg(long)]
+    tls: bool,
+    /// Fence nodes by this program and its arguments instead of SIGKILL (see «holdfast config check
+    /// --help»)
+    #[arg(long, value_name = "WORD", num_args = 1..)]
+    fence_command: Vec<String>,
+    /// How long the fence command may take
+    #[arg(long, value_name = "SECONDS", requires = "fence_command", value_parser = clap::value_parser!(u64).range(1..=600))]
+    fence_timeout: Option<u64>,
+}
+
+impl DevArguments {
+    /// The nodes' `[fence]` settings. All nodes are on this host, where a command is only used if
+    /// it replaces SIGKILL.
+    fn fence(&self) -> Result<FenceSettings, String> {
+        if self.fence_command.is_empty() {
+            return Ok(FenceSettings::default());
+        }
+        let mut command = FenceCommand::of_words(self.fence_command.clone())
+            .map_err(|error| format!("--fence-command: {error}"))?;
+        if let Some(seconds) = self.fence_timeout {
+            command.timeout = Duration::from_secs(seconds);
+        }
+        let used = FenceUse::Command;
+        let method = Some(FenceMethod::Command(command));
+        Ok(FenceSettings { method, used, ..FenceSettings::default() })
+    }
+}
+
+impl Access {
+    /// Takes them from the command line, and checks them before anything is created.
+    fn chosen(arguments: &DevArguments) -> Result<Access, String> {
+        check_share_name(&arguments.share)?;
+        if let Some(user) = &arguments.user {
+            check_user_name(user)?;
+        }
+        if let Some(password) = &arguments.password {
+            password::check(password)?;
+        }
+        Ok(Access {
+            share: arguments.share.clone(),
+            user: arguments.user.clone(),
+            password: arguments.password.clone(),
+        })
+    }
+}
+
+pub fn run(arguments: DevArguments) -> CommandResult {
+    // One thread: the children's death signal is tied to the thread that starts them.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(cluster(arguments))
+}
+
+async fn cluster(arguments: DevArguments) -> CommandResult {
+    let access = Access::chosen(&arguments)?;
+    let fence = arguments.fence()?;
+    let begun = HostClock.boot();
+    if let Some(file) = &arguments.ready_file {
+        remove_stale(file)?;
+    }
+    let (dir, tls) = (arguments.dir.as_deref(), arguments.tls);
+    let ports = ClientPorts {
+        smb: arguments.smb_port,
+        witness: arguments.witness_port,
+        endpoint_mapper: arguments.endpoint_mapper,
+    };
+    let layout = Layout::open(dir, arguments.nodes, ports, tls, fence).await?;
+    let layout = Arc::new(layout);
+    let mut stop_signals = StopSignals::listen()?;
+    let (stop_tx, stop) = watch::channel(false);
+    let (events_tx, events) = mpsc::unbounded_channel();
+    let supervisor = Supervisor::start(&layout, !arguments.no_respawn, &events_tx, &stop);
+    drop(events_tx);
+
+    let done = {
+        let processes = Arc::clone(&supervisor.processes);
+        let life = whole_life(&layout, processes, access, &arguments, begun, events);
+        tokio::pin!(life);
+        tokio::select! {
+            biased;
+            () = stop_signals.received() => Ok(()),
+            done = &mut life => done,
+        }
+    };
+    println!("Ending all nodes ...");
+    // Sending fails if every node has ended already.
+    let _ = stop_tx.send(true);
+    supervisor.ended(SHUTDOWN_WAIT).await;
+    done
+}
+
+/// Runs the cluster from the first start to the end of all nodes.
+async fn whole_life(
+    layout: &Arc<Layout>,
+    processes: Processes,
+    access: Access,
+    arguments: &DevArguments,
+    begun: Duration,
+    mut events: mpsc::UnboundedReceiver<Event>,
+) -> CommandResult {
+    let timeline = Arc::new(Timeline::new());
+    let getting_ready = async {
+        let access = crate::local_cluster::readiness::set_up(layout, &access).await?;
+        let states = crate::local_cluster::readiness::every_node_serves(layout, &access).await;
+        let took = HostClock.boot() - begun;
+        let password = access.password.clone().unwrap_or_default();
+        let nodes = Arc::new(ChildNodes::new(Arc::clone(layout), processes));
+        let cluster = Arc::new(Cluster::whole(nodes, access));
+        let page = DevPage::start(Arc::clone(&cluster), Arc::clone(&timeline), &password).await?;
+        print!("{}", screen::welcome(layout, &cluster.access, &states, &page, took));
+        if let Some(file) = &arguments.ready_file {
+            write_whole(file, screen::ready_note(layout, &states).as_bytes(), 0o644)
+                .map_err(|error| format!("{}: {error}", file.display()))?;
+        }
+        Ok::<DevPage, Box<dyn std::error::Error + Send + Sync>>(page)
+    };
+    tokio::pin!(getting_ready);
+    // Kept as long as the cluster runs.
+    let mut page = None;
+    let mut failed_starts = 0;
+    loop {
+        tokio::select! {
+            biased;
+            event = events.recv() => match event {
+                Some(event) => {
+                    failed_starts += u32::from(page.is_none() && event.is_refusal());
+                    tell(layout, event, page.is_some().then_some(&timeline));
+                    if failed_starts >= FAILED_STARTS_MAX {
+                        return Err("the nodes do not start".into());
+                    }
+                }
+                None => return Err("every node has ended".into()),
+            },
+            started = &mut getting_ready, if page.is_none() => page = Some(started?),
+        }
+    }
+}
+
+/// Prints an event. If a node has ended, this also starts to report its takeover.
+/// `timeline` is none while the cluster is not ready.
+fn tell(layout: &Layout, event: Event, timeline: Option<&Arc<Timeline>>) {
+    println!("{}", screen::event(layout, &event));
+    if let (Event::Ended { node, pid, .. }, Some(timeline)) = (event, timeline) {
+        timeline.note(Happened::NodeEnded { node });
+        tokio::spawn(takeover::tell(layout.folders(), Arc::clone(timeline), node, pid));
+    }
+}
+
+fn remove_stale(file: &PathBuf) -> Result<(), String> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(format!("{}: {error}", file.display()))
+        }
+        _ => Ok(()),
+    }
+}

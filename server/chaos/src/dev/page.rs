@@ -1,0 +1,47 @@
+//! The live page of a dev cluster, and the address that all of its nodes share.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use crate::cluster::Cluster;
+use crate::live::{Board, Hand, LivePage};
+use crate::proxy::Proxy;
+use crate::timeline::Timeline;
+
+/// The shared address. Nodes have lower ones.
+const SHARED: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
+
+/// A page that shows the cluster and has a button for each fault. It ends when this is dropped.
+pub struct DevPage {
+    /// The page's whole address, which contains a secret.
+    pub address: String,
+    /// Connections to this address reach a node that serves. Faults of connections happen there.
+    pub shared_address: SocketAddr,
+    _page: LivePage,
+}
+
+impl DevPage {
+    /// `password` is that of the cluster's user. Empty if nobody knows it; then encrypted messages cannot be changed.
+    pub async fn start(
+        cluster: Arc<Cluster>,
+        timeline: Arc<Timeline>,
+        password: &str,
+    ) -> io::Result<DevPage> {
+        let port = cluster.nodes.addresses().values().next().map_or(0, SocketAddr::port);
+        let start = async |address: SocketAddr| {
+            let (cluster, timeline) = (Arc::clone(&cluster), Arc::clone(&timeline));
+            Proxy::start(address, cluster, timeline, password).await
+        };
+        let proxy = match start((SHARED, port).into()).await {
+            Ok(proxy) => proxy,
+            // Another program has this one.
+            Err(_) => start((SHARED, 0).into()).await?,
+        };
+        let shared_address = proxy.address;
+        let board = Arc::new(Board::endless(Arc::clone(&timeline)));
+        let hand = Hand { cluster: Arc::clone(&cluster), proxy: Arc::new(proxy), timeline };
+        let page = LivePage::start(cluster, board, Some(hand)).await?;
+        Ok(DevPage { address: page.address.clone(), shared_address, _page: page })
+    }
+}

@@ -1,0 +1,203 @@
+//! Nodes that another program has started. Faults reach them by requests, which each node grants only if its
+//! configuration allows faults. One node of this host passes the requests on to the others.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use holdfast_admin::pb::fault_target::Answer;
+use holdfast_admin::{AdminClient, AdminError, pb};
+use holdfast_host::folder::NodeFolder;
+use holdfast_proto::types::NodeId;
+use parking_lot::Mutex;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::fault::Fault;
+use super::nodes::{Error, Nodes};
+use super::timeline::{Event, Timeline};
+use crate::local_cluster::readiness::{self, Settled};
+
+/// Time limit for a fault to begin, and for a node to end.
+const END_LIMIT: Duration = Duration::from_secs(10);
+/// Time limit for a node to accept a connection. A frozen one never does.
+const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+/// Time limit for the first connection to a node.
+const REACH_LIMIT: Duration = Duration::from_secs(5);
+/// Time from the answer of a node to the moment at which it stands still.
+const FREEZE_TIME: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The nodes of a running cluster that serve clients.
+pub struct RemoteNodes {
+    /// Data directory of the node that passes requests on.
+    folder: NodeFolder,
+    addresses: BTreeMap<NodeId, SocketAddr>,
+    timeline: Arc<Timeline>,
+    /// Why a fault could not be carried out.
+    trouble: Mutex<Option<String>>,
+}
+
+impl RemoteNodes {
+    pub fn new(
+        folder: NodeFolder,
+        addresses: BTreeMap<NodeId, SocketAddr>,
+        timeline: Arc<Timeline>,
+    ) -> RemoteNodes {
+        RemoteNodes { folder, addresses, timeline, trouble: Mutex::default() }
+    }
+
+    async fn try_strike(&self, node: NodeId, fault: Fault, lasts: Duration) -> Result<(), String> {
+        let kind = match fault {
+            Fault::Crash => pb::NodeFault::Crash,
+            Fault::Freeze => pb::NodeFault::Freeze,
+            _ => pb::NodeFault::Restart,
+        };
+        let address = self.addresses.get(&node).ok_or("no such node serves clients")?;
+        // The kernel closes this connection when the process ends.
+        let connection = timeout(CONNECT_LIMIT, TcpStream::connect(address)).await;
+        let folders = self.folders();
+        let admin = timeout(END_LIMIT, readiness::first_with_quorum(&folders)).await;
+        let mut admin = admin.map_err(|_| "the node that passes requests on does not answer")?;
+        let lasts_millis = lasts.as_millis().try_into().unwrap_or(u64::MAX);
+        let request = pb::BeginFaultRequest { node: node.0, fault: kind.into(), lasts_millis };
+        match admin.begin_fault(request).await {
+            // A node may end before its answer has left.
+            Ok(()) | Err(AdminError::Unknown(_)) => {}
+            Err(error) => return Err(error.to_string()),
+        }
+        if fault == Fault::Freeze {
+            sleep(FREEZE_TIME).await;
+        } else if let Ok(Ok(mut connection)) = connection {
+            // Nothing arrives but the end.
+            let _ = timeout(END_LIMIT, connection.read(&mut [0])).await;
+            self.timeline.note(Event::NodeEnded { node });
+        }
+        Ok(())
+    }
+
+    async fn targets(&self) -> Result<Vec<pb::FaultTarget>, AdminError> {
+        Ok(AdminClient::connect(&self.folder).await?.fault_targets().await?.nodes)
+    }
+
+    /// Refuses nodes to which this host cannot connect as a client does.
+    pub async fn must_be_reachable(&self) -> Result<(), String> {
+        for (node, address) in &self.addresses {
+            let why = match timeout(REACH_LIMIT, TcpStream::connect(address)).await {
+                Ok(Ok(_)) => continue,
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "no answer".to_owned(),
+            };
+            return Err(format!(
+                "this host cannot connect to node {} at {address}: {why}. Run the command on a host that can",
+                node.0
+            ));
+        }
+        Ok(())
+    }
+
+    /// True if every node answers, and clients can connect to it.
+    async fn serve(&self) -> bool {
+        // The node that passes requests on may have been struck.
+        let Ok(targets) = self.targets().await else { return false };
+        let answers = |node: &NodeId| {
+            targets.iter().any(|target| target.node == node.0 && target.answer() != Answer::Silent)
+        };
+        if !self.addresses.keys().all(answers) {
+            return false;
+        }
+        for address in self.addresses.values() {
+            if !matches!(timeout(CONNECT_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+#[async_trait]
+impl Nodes for RemoteNodes {
+    fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
+        self.addresses.clone()
+    }
+
+    fn folders(&self) -> BTreeMap<NodeId, NodeFolder> {
+        // The number matters only where several nodes can be asked.
+        BTreeMap::from([(NodeId(0), self.folder.clone())])
+    }
+
+    async fn strike(&self, node: NodeId, fault: Fault, lasts: Duration) {
+        if let Err(why) = self.try_strike(node, fault, lasts).await {
+            *self.trouble.lock() = Some(format!("{fault} of node {}: {why}", node.0));
+        }
+    }
+
+    /// Does nothing: frozen nodes go on by themselves when their time is over.
+    fn thaw(&self) {}
+
+    async fn all_serve(&self, _access: &Settled) -> Result<(), Error> {
+        loop {
+            if let Some(why) = self.trouble.lock().take() {
+                return Err(why.into());
+            }
+            if self.serve().await {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn all_applied(&self, index: u64) {
+        let has_applied = |target: &pb::FaultTarget| {
+            target.applied >= index || !self.addresses.contains_key(&NodeId(target.node))
+        };
+        while !self.targets().await.is_ok_and(|targets| targets.iter().all(has_applied)) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn fencings(&self) -> Vec<(Duration, Event)> {
+        let mut events = Vec::new();
+        for target in self.targets().await.unwrap_or_default() {
+            let by = NodeId(target.node);
+            for fenced in target.fenced {
+                let node = NodeId(fenced.node);
+                let at = Duration::from_micros;
+                events.push((at(fenced.asked_micros), Event::Missed { node, by }));
+                events.push((at(fenced.proven_micros), Event::Fenced { node, by }));
+            }
+        }
+        events
+    }
+}
+
+/// The address at which this host reaches a node as a client does. If the node names no address that other hosts can use,
+/// it is found where the other nodes find it.
+pub fn client_address(node: &pb::Node) -> Option<SocketAddr> {
+    let address: SocketAddr = node.smb_address.parse().ok()?;
+    let peer: SocketAddr = node.peer_address.parse().ok()?;
+    let is_local = address.ip().is_loopback() && !peer.ip().is_loopback();
+    let ip = if address.ip().is_unspecified() || is_local { peer.ip() } else { address.ip() };
+    Some(SocketAddr::new(ip, address.port()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_are_found_at_addresses_that_other_hosts_can_use() {
+        let found = |smb: &str| {
+            let (smb_address, peer_address) = (smb.to_owned(), "192.0.2.7:14451".to_owned());
+            client_address(&pb::Node { smb_address, peer_address, ..pb::Node::default() })
+        };
+        assert_eq!(found("0.0.0.0:445"), "192.0.2.7:445".parse().ok());
+        assert_eq!(found("[::]:4450"), "192.0.2.7:4450".parse().ok());
+        assert_eq!(found("127.0.0.1:445"), "192.0.2.7:445".parse().ok());
+        assert_eq!(found("192.0.2.8:445"), "192.0.2.8:445".parse().ok());
+        assert_eq!(found(""), None, "an arbiter");
+    }
+}
