@@ -12,7 +12,11 @@ const NEVER_KNOWS: &[(&str, &[&str], &str)] = &[
         "the machine is pure",
     ),
     ("proto/src", &["tokio", "std::net::Tcp", "std::fs", "SystemTime"], "wire formats are pure"),
-    ("server/node/src/framing", &["tokio::", "crate::vfs", "holdfast_cluster::"], "framing does no I/O"),
+    (
+        "server/node/src/framing",
+        &["tokio::", "crate::vfs", "holdfast_cluster::"],
+        "framing does no I/O",
+    ),
     ("server/vfs/src", &["NtStatus", "holdfast_cluster"], "the storage decides nothing"),
     ("server/smb/src/handlers", &["openraft", "vfs::local", "vfs::memory"], "handlers know ports"),
     (

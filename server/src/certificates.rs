@@ -14,11 +14,12 @@ use holdfast_host::certificates::{
     AUTHORITY_DAYS, Authority, CertificateFolder, Described, NODE_DAYS, date, describe,
 };
 use holdfast_host::clock::HostClock;
+use holdfast_host::cluster_identity::new_cluster_id;
 use holdfast_host::config::NodeConfig;
 use holdfast_host::random::HostRandom;
 use holdfast_proto::types::{Guid, NodeId};
 
-use super::cluster::{new_cluster_id, parse_id};
+use super::cluster::parse_id;
 use super::token;
 
 /// Introduction of `holdfast cluster certificates --help`.

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Request;
 
-use crate::cli::health;
+use crate::health;
 
 /// How often the status line of a node that serves is renewed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);

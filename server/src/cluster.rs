@@ -6,7 +6,6 @@ use clap::{Subcommand, ValueEnum};
 use holdfast_cli::argument_values::volume;
 use holdfast_cli::node_selector::{ConfigFile, NodeSelector, done};
 use holdfast_cli::{CommandResult, block_on};
-use holdfast_cluster::ports::Random;
 use holdfast_host::certificates::{Authority, CertificateFolder, NODE_DAYS};
 use holdfast_host::clock::HostClock;
 use holdfast_host::cluster_identity::{DEFAULT_NAME, new_cluster_id};

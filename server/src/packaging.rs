@@ -49,7 +49,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::cli::Arguments;
+    use crate::Arguments;
 
     #[test]
     fn every_command_has_a_manual_page() {
