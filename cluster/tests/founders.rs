@@ -77,7 +77,8 @@ async fn a_node_does_not_begin_alone_beside_those_that_list_it() {
     let all = [1, 2, 3];
     let (second, third) =
         tokio::join!(first_start(2, &all, &addresses), first_start(3, &all, &addresses));
-    let (second, third) = (second.expect("a quorum"), third.expect("a quorum"));
+    let second = second.expect("a quorum");
+    let third = third.expect("a quorum");
     assert_refused(first_start(1, &[1], &addresses).await);
     assert_eq!(second.node.submit(put_share("after")).await, Ok(Outcome::Done));
     for started in [second, third] {

@@ -227,7 +227,8 @@ async fn a_single_node_keeps_its_state_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebooted_hosts_are_not_fenced_by_a_power_switch() {
-    let (mut world, turned_off) = (World::new(3).await, Arc::default());
+    let mut world = World::new(3).await;
+    let turned_off = Arc::default();
     let mut begin = |node, boot_id: &'static str, takes| {
         let node_id = NodeId(node);
         let fencer =
@@ -350,7 +351,8 @@ async fn a_folder_restored_from_an_older_copy_is_refused() {
     }
     let (disk, kv) = world.folders.make(COPY).await;
     let machine = world.machines.get_mut(&follower).expect("a machine");
-    (machine.disk, machine.kv) = (disk, kv);
+    machine.disk = disk;
+    machine.kv = kv;
     let refused = timeout(Duration::from_secs(15), world.begin(follower)).await.expect("in time");
     let why = refused.err().expect("it is refused").to_string();
     assert!(why.contains("backup") && why.contains("holdfast node replace"), "{why}");
@@ -389,7 +391,8 @@ async fn commit(nodes: &BTreeMap<u64, Started>, what: &str, count: u64) -> Vec<D
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_and_authorities_change_under_a_cluster_that_works() {
-    let (old, new) = (Authority::new(CLUSTER), Authority::new(CLUSTER));
+    let old = Authority::new(CLUSTER);
+    let new = Authority::new(CLUSTER);
     let held: BTreeMap<u64, Arc<PeerCredentials>> =
         (1..=3).map(|node| (node, credentials(&old, node, &old.pem()))).collect();
     let security = |node| PeerSecurity::Certificates(Arc::clone(&held[&node]));
@@ -425,7 +428,8 @@ async fn certificates_and_authorities_change_under_a_cluster_that_works() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_this_clusters_certificate_takes_no_part() {
-    let (own, foreign) = (Authority::new(CLUSTER), Authority::new(CLUSTER));
+    let own = Authority::new(CLUSTER);
+    let foreign = Authority::new(CLUSTER);
     let security = |node| {
         let authority = if node == 3 { &foreign } else { &own };
         PeerSecurity::Certificates(credentials(authority, node, &authority.pem()))
@@ -452,7 +456,8 @@ async fn a_commit_costs_about_the_same_with_certificates() {
     let authority = Authority::new(CLUSTER);
     let security =
         |node| PeerSecurity::Certificates(credentials(&authority, node, &authority.pem()));
-    let (mut plain, mut sealed) = (World::new(3).await, World::with(3, security).await);
+    let mut plain = World::new(3).await;
+    let mut sealed = World::with(3, security).await;
     let worlds = [plain.start_all().await, sealed.start_all().await];
     for nodes in &worlds {
         commit(nodes, "warm", 30).await;

@@ -61,8 +61,10 @@ async fn boot(machine: Arc<Machine>, shared: Arc<Shared>) {
     let disk = machine.log.boot();
     let kv: Arc<dyn Kv> = Arc::new(DiskStore::open(machine.kv.boot()).await.expect("a store"));
     if boot == 1 {
-        let (kv, disk, node, founding) =
-            (kv.clone(), disk.clone(), machine.node, &machine.founding);
+        let kv = kv.clone();
+        let disk = disk.clone();
+        let node = machine.node;
+        let founding = &machine.founding;
         let made = match node.0 <= FOUNDERS {
             true => Folder::create(kv, disk, node, founding).await,
             false => Folder::prepare(kv, disk, node, founding).await,
@@ -139,7 +141,8 @@ impl World {
                 up: Mutex::new(None),
                 turned_away: Mutex::new(None),
             });
-            let (for_boot, shared) = (machine.clone(), shared.clone());
+            let for_boot = machine.clone();
+            let shared = shared.clone();
             let handle = Handle::current()
                 .create_node()
                 .name(format!("node{node}"))

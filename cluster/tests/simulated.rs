@@ -123,7 +123,8 @@ impl World {
                 boots: AtomicU64::new(0),
                 up: Mutex::new(None),
             });
-            let (for_boot, shared) = (machine.clone(), shared.clone());
+            let for_boot = machine.clone();
+            let shared = shared.clone();
             let handle = Handle::current()
                 .create_node()
                 .name(format!("node{node}"))

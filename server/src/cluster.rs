@@ -337,7 +337,8 @@ mod tests {
         authority: Option<&Path>,
         join: bool,
     ) -> Result<(), String> {
-        let (name, authority) = (DEFAULT_NAME.to_owned(), authority.map(Path::to_owned));
+        let name = DEFAULT_NAME.to_owned();
+        let authority = authority.map(Path::to_owned);
         let done = init(file.to_owned(), id, name, authority, Ways { join, token: false });
         done.await.map_err(|error| error.to_string())
     }

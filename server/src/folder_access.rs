@@ -25,7 +25,8 @@ fn restriction(folder: &Metadata) -> Option<String> {
 }
 
 fn restriction_of(user: u32, group: u32, mode: u32) -> Option<String> {
-    let (group_bits, other_bits) = (mode >> 3 & 7, mode & 7);
+    let group_bits = mode >> 3 & 7;
+    let other_bits = mode & 7;
     let is_unassigned = user == 0 && (group == 0 || group_bits == other_bits);
     if is_unassigned || other_bits & 3 == 3 {
         return None;

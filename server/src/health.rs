@@ -71,7 +71,8 @@ fn line(health: Health, findings: &[String]) -> String {
 
 /// Judges a node by its status. `now` is the time since 1970.
 fn judge(status: &pb::StatusReply, now: Duration) -> (Health, Vec<String>) {
-    let (down, mut findings) = (reason_down(status), troubles(status, now));
+    let down = reason_down(status);
+    let mut findings = troubles(status, now);
     let health = match (&down, findings.is_empty()) {
         (Some(_), _) => Health::Down,
         (None, false) => Health::NeedsAttention,
@@ -87,7 +88,8 @@ fn judge(status: &pb::StatusReply, now: Duration) -> (Health, Vec<String>) {
 
 /// Whether a node does its work, and one sentence about it. `now` is the time since 1970.
 pub fn sentence(status: &pb::StatusReply, now: Duration) -> (bool, String) {
-    let (node, does) = (status.node, if status.arbiter { "Votes" } else { "Serves clients" });
+    let node = status.node;
+    let does = if status.arbiter { "Votes" } else { "Serves clients" };
     match judge(status, now) {
         (Health::Down, findings) => (false, findings.join("; ")),
         (Health::NeedsAttention, findings) => {

@@ -42,10 +42,12 @@ pub fn run(arguments: MacMetadataArguments) -> CommandResult {
             eprintln!("{path}: {error}");
         }
         if !report.failed.is_empty() {
-            let (failed, found) = (report.failed.len(), report.found);
+            let failed = report.failed.len();
+            let found = report.found;
             return Err(format!("{found} files are done, {failed} are not").into());
         }
-        let (found, all) = (report.found, report.looked_at);
+        let found = report.found;
+        let all = report.looked_at;
         done(match arguments.dry_run {
             true => format!("{found} of {all} files have tags or resource forks for Macs."),
             false => format!("Tags and resource forks of {found} files were taken over."),

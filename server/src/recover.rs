@@ -128,7 +128,8 @@ fn question(
         None => format!("node {}", node.0),
     };
     let others: Vec<String> = others.iter().map(name).collect();
-    let (node, state) = (survivor.node().0, survivor.state());
+    let node = survivor.node().0;
+    let state = survivor.state();
     format!(
         "This makes a cluster of node {node} alone.\n\n\
          What it knows: the log up to entry {}, written on {} ({} ago), with {} users, {} shares and {} open files.\n\

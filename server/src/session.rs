@@ -122,7 +122,9 @@ fn witness(session: &pb::Session) -> Option<u64> {
 
 /// A dialect as people write it: 0x0311 is 3.1.1.
 fn dialect(revision: u32) -> String {
-    let (major, minor, patch) = (revision >> 8, revision >> 4 & 0xf, revision & 0xf);
+    let major = revision >> 8;
+    let minor = revision >> 4 & 0xf;
+    let patch = revision & 0xf;
     match patch {
         0 => format!("{major}.{minor}"),
         _ => format!("{major}.{minor}.{patch}"),

@@ -71,7 +71,8 @@ pub fn with_remedy(mut error: clap::Error, root: &Command, words: &[OsString]) -
 
 /// The command that the words name, and the names on the way to it.
 fn innermost<'r>(root: &'r Command, words: &[OsString]) -> (Vec<&'r str>, &'r Command) {
-    let (mut path, mut command) = (Vec::new(), root);
+    let mut path = Vec::new();
+    let mut command = root;
     for word in words.iter().skip(1) {
         let Some(inner) = command.find_subcommand(word) else { break };
         path.push(inner.get_name());

@@ -80,7 +80,8 @@ pub async fn run(arguments: ImportArguments) -> CommandResult {
 
 /// Reads all lines. An error names the lines that are wrong.
 fn parse(content: &str) -> Result<Accounts, String> {
-    let (mut found, mut wrong) = (Accounts::default(), Vec::new());
+    let mut found = Accounts::default();
+    let mut wrong = Vec::new();
     let mut lines_of = BTreeMap::new();
     for (line, text) in (1..).zip(content.lines()) {
         let text = holdfast_input::trim_line(text);

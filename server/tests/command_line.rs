@@ -78,7 +78,8 @@ fn wrong_settings_are_reported_with_file_line_and_remedy() {
 #[test]
 fn a_data_directory_is_created_only_by_init_and_only_once() {
     let scratch = Scratch::new();
-    let (first, second) = (scratch.settings(1), scratch.settings(2));
+    let first = scratch.settings(1);
+    let second = scratch.settings(2);
     let serve = holdfast(&["serve", "--config", text(&first)]);
     refused(&serve, "there is no node in this data directory");
     assert!(!scratch.path().join("n1").exists(), "a refused start leaves nothing behind");
@@ -110,7 +111,8 @@ struct Dev {
 impl Dev {
     fn start() -> Dev {
         let scratch = Scratch::new();
-        let (root, ready) = (scratch.path().join("dev"), scratch.path().join("ready"));
+        let root = scratch.path().join("dev");
+        let ready = scratch.path().join("ready");
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = Command::new(PROGRAM)
             .args(["dev", "--nodes", "1", "--smb-port", &port.to_string()])

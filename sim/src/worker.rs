@@ -155,7 +155,8 @@ fn run(plan: Plan, arguments: &Arguments) -> Result<(Report, u8), String> {
 /// Keeps the message of the last panic. Standard error gets it as well.
 fn note_panics() -> Arc<Mutex<Option<String>>> {
     let noted = Arc::<Mutex<Option<String>>>::default();
-    let (before, last) = (std::panic::take_hook(), noted.clone());
+    let before = std::panic::take_hook();
+    let last = noted.clone();
     std::panic::set_hook(Box::new(move |panic| {
         *last.lock() = Some(panic.to_string());
         before(panic);

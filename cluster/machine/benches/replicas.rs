@@ -96,10 +96,12 @@ fn agree(arguments: &Arguments) -> Result<bool, Box<dyn Error>> {
     let count = arguments.commands.div_ceil(COMMANDS_A_SEED);
     let seeds = arguments.from..arguments.from + count;
     let mut done = known.range(seeds.clone()).count() as u64;
-    let (before, begun) = (done, Instant::now());
+    let before = done;
+    let begun = Instant::now();
     let tell = |done: u64| {
         let rate = ((done - before) * COMMANDS_A_SEED) as f64 / begun.elapsed().as_secs_f64();
-        let (done, all) = (done * COMMANDS_A_SEED, count * COMMANDS_A_SEED);
+        let done = done * COMMANDS_A_SEED;
+        let all = count * COMMANDS_A_SEED;
         println!("{done} of {all} commands, {rate:.0} a second, and the replicas agree");
     };
     let mut told = begun;

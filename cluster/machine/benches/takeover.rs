@@ -44,7 +44,8 @@ fn measure(held: Held, opens: u64) -> (Duration, Duration) {
         proof: FenceProof::ProcessEnded { pid: 1, lock_dropped: true },
         volumes: Vec::new(),
     };
-    let (mut best, mut ticks) = (Duration::MAX, Duration::MAX);
+    let mut best = Duration::MAX;
+    let mut ticks = Duration::MAX;
     for _ in 0..ROUNDS {
         // The state before stays in memory, as readers hold it on a node.
         let mut replica = before.clone();

@@ -99,7 +99,8 @@ mod tests {
 
     #[test]
     fn listeners_receive_changes_and_gaps() {
-        let (feed, ear) = (ChangeFeed::default(), Arc::new(Ear::default()));
+        let feed = ChangeFeed::default();
+        let ear = Arc::new(Ear::default());
         let place = Place::default();
         let change = Change::Modified { place, filter: CompletionFilter::SIZE };
         // There is no listener yet.

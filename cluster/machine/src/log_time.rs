@@ -36,7 +36,8 @@ mod tests {
 
     #[test]
     fn whole_milliseconds_between_two_times() {
-        let (early, late) = (LogTime(1_999_999), LogTime(8_000_000));
+        let early = LogTime(1_999_999);
+        let late = LogTime(8_000_000);
         assert_eq!((late.millis_since(early), early.millis_since(late)), (6, 0));
         assert_eq!(early.plus_millis(6), LogTime(7_999_999));
         assert_eq!(late.plus_millis(u64::MAX), LogTime(u64::MAX));

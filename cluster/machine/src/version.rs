@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn older_clusters_get_the_longer_break_time_with_version_4() {
-        let (mut state, mut life) = (State::default(), Incarnation(0));
+        let mut state = State::default();
+        let mut life = Incarnation(0);
         let mut apply = |index, command| {
             let submit = SubmitId { node: NodeId(1), incarnation: life, sequence: index };
             let applied = state.apply(index, &Entry { elapsed_nanos: 0, submit, command });

@@ -23,7 +23,8 @@ impl World {
     fn new(version: u32) -> World {
         let mut world = World { state: State::default(), index: 0, incarnation: Incarnation(0) };
         let name = "holdfast".to_owned();
-        let (cluster_id, server_guid) = (Guid([1; 16]), Guid([2; 16]));
+        let cluster_id = Guid([1; 16]);
+        let server_guid = Guid([2; 16]);
         let timers = Timers::default();
         world.apply(Command::FoundCluster { cluster_id, server_guid, name, timers });
         let identity = NodeIdentity { machine_version: NEWEST, ..NodeIdentity::default() };
@@ -55,7 +56,9 @@ impl World {
     }
 
     fn change(&mut self, entries: &[ShareEntry], removed: &[Sid], opened: bool) -> Outcome {
-        let (share, entries, removed) = ("Plans".to_owned(), entries.to_vec(), removed.to_vec());
+        let share = "Plans".to_owned();
+        let entries = entries.to_vec();
+        let removed = removed.to_vec();
         self.apply(Command::ChangeShareAccess { share, entries, removed, opened })
     }
 
@@ -70,7 +73,8 @@ impl World {
 
     fn members(&mut self, added: &[&str], removed: &[&str]) -> Outcome {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let (added, removed) = (names(added), names(removed));
+        let added = names(added);
+        let removed = names(removed);
         self.apply(Command::ChangeMembers { group: "STAFF".to_owned(), added, removed })
     }
 
@@ -204,7 +208,8 @@ fn imported_groups_keep_their_sids() {
 fn a_limited_share_is_imported_in_one_step() {
     let mut world = World::new(NEWEST);
     let entry = |access, denied| ShareEntry { sid: Sid::new(5, &[21, 1, 2, 3, 4]), access, denied };
-    let (read, all) = (AccessMask::READ_DATA, AccessMask::FILE_ALL);
+    let read = AccessMask::READ_DATA;
+    let all = AccessMask::FILE_ALL;
     let import = |entries: Vec<ShareEntry>, replace| {
         let settings = ShareSettings { name: "drafts".to_owned(), ..ShareSettings::default() };
         Command::ImportShare { settings, entries, audit: 5, replace }

@@ -74,7 +74,8 @@ impl World {
 
     fn join(&mut self, node: u64) {
         let life = NodeLife { node: NodeId(node), incarnation: Incarnation(0) };
-        let (identity, proof) = (NodeIdentity::default(), FenceProof::Rejoined);
+        let identity = NodeIdentity::default();
+        let proof = FenceProof::Rejoined;
         self.apply(life, 0, Command::JoinNode { node: NodeId(node), identity, proof });
     }
 
@@ -100,9 +101,11 @@ impl World {
         let prefix = self.state.node(NodeId(node)).unwrap().session_prefix;
         let session = SessionId::new(prefix, self.index as u32);
         let path = Some(ClientPath { address: at(last), port: 445, client: at(200), client_port });
-        let (user, client_guid) = ("user".to_owned(), Guid([client_port as u8; 16]));
+        let user = "user".to_owned();
+        let client_guid = Guid([client_port as u8; 16]);
         let log_on = |life, path| {
-            let (user, dialect) = (user.clone(), 0x311);
+            let user = user.clone();
+            let dialect = 0x311;
             Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid: None }
         };
         // If the client comes by another path, it is still the same session.

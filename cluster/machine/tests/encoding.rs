@@ -49,7 +49,8 @@ fn the_encoding_of_a_fence_is_fixed() {
     let life = NodeLife { node: NodeId(2), incarnation: Incarnation(7) };
     let fence =
         |proof, volumes| Entry { command: Command::FenceNode { life, proof, volumes }, ..entry() };
-    let (by_command, timed) = (FenceProof::Command { exit_status: 0 }, FenceProof::LeaseOver);
+    let by_command = FenceProof::Command { exit_status: 0 };
+    let timed = FenceProof::LeaseOver;
     let identity = |volumes_by_command| Entry {
         command: Command::JoinNode {
             node: NodeId(2),

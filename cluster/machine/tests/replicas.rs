@@ -63,7 +63,8 @@ impl World {
     }
 
     fn terms(&mut self, session: SessionId) -> OpenTerms {
-        let (lease, app_instance) = (self.lease(), self.app_instance());
+        let lease = self.lease();
+        let app_instance = self.app_instance();
         let client_guid =
             self.state.session(session).map_or(Guid::ZERO, |session| session.client_guid);
         let dice = &mut self.dice;
@@ -112,7 +113,8 @@ impl World {
 
     /// Returns a command that is mostly valid, from a node that mostly may submit it.
     fn next(&mut self) -> (NodeLife, Command) {
-        let (lives, heard) = (self.lives(), self.heard());
+        let lives = self.lives();
+        let heard = self.heard();
         let Some(life) = self.dice.pick(&heard) else { return self.join() };
         match self.dice.roll(100) {
             0 => self.join(),
@@ -124,7 +126,8 @@ impl World {
                 let client_guid = guid(b'c', self.dice.roll(4));
                 let user = "user".to_owned();
                 let path = self.path();
-                let (dialect, domain_sid) = (0x311, None);
+                let dialect = 0x311;
+                let domain_sid = None;
                 let log_on =
                     Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid };
                 (life, log_on)
@@ -218,7 +221,8 @@ impl World {
         let changed = CompletionFilter::SIZE;
         let command = match dice.roll(19) {
             0..=1 => {
-                let (abandoned, unchanged) = (dice.chance(30), dice.chance(50));
+                let abandoned = dice.chance(30);
+                let unchanged = dice.chance(50);
                 Command::CloseOpen { open, abandoned, unchanged, changed }
             }
             2 => Command::ReleaseOpen { open },
@@ -323,7 +327,8 @@ impl World {
             _ => match self.dice.pick(&intents) {
                 Some(intent) => {
                     let found = self.state.intent(intent).unwrap();
-                    let (owner, place) = (found.owner, found.place.clone());
+                    let owner = found.owner;
+                    let place = found.place.clone();
                     let file = found.target.unwrap_or_else(|| self.file_at(&place, true));
                     let action = CreateAction::Created;
                     let command = match self.dice.roll(10) {
@@ -569,7 +574,8 @@ fn drain(world: &mut World) {
     for life in world.lives() {
         apply(world, life, 0, Command::LeaveNode { life });
         // A doomed life cannot leave.
-        let (proof, volumes) = (FenceProof::Command { exit_status: 0 }, Vec::new());
+        let proof = FenceProof::Command { exit_status: 0 };
+        let volumes = Vec::new();
         apply(world, nobody, 0, Command::FenceNode { life, proof, volumes });
     }
     for _ in 0..20 {

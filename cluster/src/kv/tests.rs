@@ -19,7 +19,9 @@ fn put(key: &str, value: &Bytes) -> KvBatch {
 
 async fn suite(kv: &dyn Kv) {
     assert_eq!(kv.get(b"a").await.unwrap(), None);
-    let (small, empty, large) = (value(1, 10), Bytes::new(), value(2, 700_001));
+    let small = value(1, 10);
+    let empty = Bytes::new();
+    let large = value(2, 700_001);
     kv.write(put("a", &small)).await.unwrap();
     kv.write(put("b", &empty)).await.unwrap();
     kv.write(put("c/1", &large)).await.unwrap();

@@ -275,7 +275,8 @@ pub(super) async fn tick_alone(submitter: Arc<Submitter>) {
 /// in the log. The request is repeated until its outcome is known, because [`Pin`] relies on that.
 async fn delegate(submitter: &Submitter, dir: FileKey, place: Place) {
     let Ok(_delegating) = submitter.delegating.try_lock() else { return };
-    let (id, command) = (submitter.next_id(), Command::Delegate { dir, place });
+    let id = submitter.next_id();
+    let command = Command::Delegate { dir, place };
     loop {
         let decided = submitter.submit_as(id, command.clone(), DELEGATE_ATTEMPT).await;
         if decided != Err(SubmitError::Unknown) {

@@ -166,7 +166,8 @@ impl LogWatch {
         let mut heir_rounds = 0;
         let mut stalls = Stalls::default();
         loop {
-            let (begun, round) = (Instant::now(), self.round());
+            let begun = Instant::now();
+            let round = self.round();
             shared_ticks::sleep(round).await;
             let stalled = stalls.count(round, begun.elapsed());
             self.health.stalled.store(stalled, Ordering::Release);

@@ -104,7 +104,8 @@ struct Replay {
 
 impl Replay {
     fn new(index: LogIndex, first_segment: u64) -> Self {
-        let (segments, marks) = (BTreeMap::new(), Marks::default());
+        let segments = BTreeMap::new();
+        let marks = Marks::default();
         Self { index, segments, marks, first_segment, missing: None, last_group: segment::HEADER }
     }
 

@@ -65,7 +65,8 @@ fn check_header(bytes: &[u8], identity: WalIdentity, sequence: u64) -> Result<us
         ));
     };
     let number = |at: usize| u32::from_le_bytes(found[at..at + 4].try_into().expect("four bytes"));
-    let (opening, crc) = (number(48), number(CHECKED));
+    let opening = number(48);
+    let crc = number(CHECKED);
     if found == header(identity, sequence, opening) {
         return Ok(HEADER + opening as usize);
     }

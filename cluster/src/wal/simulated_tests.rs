@@ -62,7 +62,8 @@ fn run(seed: u64) -> (u64, u32, SimLosses) {
         Wal::create(disk.boot(), IDENTITY).await.unwrap();
         let observed = Arc::new(Mutex::new(Observed::default()));
         let handle = madsim::runtime::Handle::current();
-        let (its_disk, its_observed) = (disk.clone(), observed.clone());
+        let its_disk = disk.clone();
+        let its_observed = observed.clone();
         let machine = handle
             .create_node()
             .name("node")

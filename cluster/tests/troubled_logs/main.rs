@@ -173,7 +173,8 @@ fn full_disks_everywhere_refuse_new_state_and_recover() {
 async fn a_full_follower(seed: u64) {
     let world = World::new(seed, Snapshots::default()).await;
     let leader = world.leader(0).await.expect("a leader");
-    let (full, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let full = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     let machine = world.machine(full);
     let log = machine.disks().log.clone();
     log.set_capacity(log.files().iter().map(|(_, length)| length).sum());
@@ -276,7 +277,9 @@ fn with_little_room_everywhere_a_killed_node_and_its_clients_come_back() {
 async fn a_wiped_node(seed: u64) {
     let world = World::new(seed, Snapshots::default()).await;
     world.put(1, "before").await.expect("it works");
-    let (wiped, away, left) = (1 + seed % 3, 1 + (seed + 1) % 3, 1 + (seed + 2) % 3);
+    let wiped = 1 + seed % 3;
+    let away = 1 + (seed + 1) % 3;
+    let left = 1 + (seed + 2) % 3;
     // First with a majority that knows the node's earlier data directory.
     world.stop(wiped, false);
     let machine = world.machine(wiped);

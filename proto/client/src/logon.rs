@@ -350,7 +350,8 @@ fn refused(
     answer: &Answer,
     response: &Response,
 ) -> LogonError {
-    let (what, status) = (step.name(), answer.header.status);
+    let what = step.name();
+    let status = answer.header.status;
     let wrong = [
         NtStatus::LOGON_FAILURE,
         NtStatus::BAD_NETWORK_NAME,

@@ -59,7 +59,9 @@ impl LogonInformation {
             return Err(DecodeError::TooManyEntries);
         }
         for _ in 0..count {
-            let (kind, length, offset) = (r.u32()?, r.u32()? as usize, r.u64()?);
+            let kind = r.u32()?;
+            let length = r.u32()? as usize;
+            let offset = r.u64()?;
             if kind == LOGON_INFORMATION {
                 let offset = usize::try_from(offset).map_err(|_| DecodeError::Length)?;
                 let end = offset.checked_add(length).ok_or(DecodeError::Length)?;
@@ -86,11 +88,15 @@ fn validation_info(buffer: &[u8]) -> Result<LogonInformation, DecodeError> {
         [r.unicode()?, r.unicode()?, r.unicode()?, r.unicode()?, r.unicode()?, r.unicode()?];
     // Counts of logons and wrong passwords.
     r.bytes::<4>()?;
-    let (user, primary_group, group_count) = (r.u32()?, r.u32()?, r.u32()?);
+    let user = r.u32()?;
+    let primary_group = r.u32()?;
+    let group_count = r.u32()?;
     let has_groups = r.pointer()?;
     // Flags, and a session key, which is not used with Kerberos.
     r.bytes::<20>()?;
-    let (has_server, has_domain, has_domain_sid) = (r.unicode()?, r.unicode()?, r.pointer()?);
+    let has_server = r.unicode()?;
+    let has_domain = r.unicode()?;
+    let has_domain_sid = r.pointer()?;
     // Reserved fields, account flags, and the last logons.
     r.bytes::<40>()?;
     let extra_count = r.u32()?;
@@ -123,7 +129,8 @@ fn validation_info(buffer: &[u8]) -> Result<LogonInformation, DecodeError> {
         let domain = resource_domain.as_ref().ok_or(DecodeError::Value)?;
         groups.push(GroupMembership::new(below(domain, relative)?, attributes));
     }
-    let (sid, primary_group) = (below(&domain_sid, user)?, below(&domain_sid, primary_group)?);
+    let sid = below(&domain_sid, user)?;
+    let primary_group = below(&domain_sid, primary_group)?;
     Ok(LogonInformation { user: name, domain, sid, primary_group, groups })
 }
 

@@ -175,7 +175,8 @@ where
         data: &mut [u8],
         tag: &[u8; TAG],
     ) -> Result<(), OpenError> {
-        let (nonce, tag) = (nonce::<A>(associated), (*tag).into());
+        let nonce = nonce::<A>(associated);
+        let tag = (*tag).into();
         self.decrypt_inout_detached(&nonce, associated, data.into(), &tag).map_err(|_| OpenError)
     }
 }
@@ -324,7 +325,8 @@ mod tests {
         plain: &[u8],
         changed: usize,
     ) -> Result<(), TestCaseError> {
-        let (mut sealed, mut expected) = (plain.to_vec(), plain.to_vec());
+        let mut sealed = plain.to_vec();
+        let mut expected = plain.to_vec();
         let tag = key.seal(&associated, &mut sealed);
         prop_assert_eq!(tag, reference.seal(&associated, &mut expected));
         prop_assert!(sealed == expected, "{} bytes are encrypted differently", plain.len());

@@ -43,7 +43,8 @@ impl MessageCipher for GcmKey {
         tag: &[u8; TAG],
     ) -> Result<(), OpenError> {
         let nonce = Nonce::assume_unique_for_key(nonce(associated));
-        let (associated, tag) = (Aad::from(associated), Tag::from(*tag));
+        let associated = Aad::from(associated);
+        let tag = Tag::from(*tag);
         match self.0.open_in_place_separate_tag(nonce, associated, tag, data, 0..) {
             Ok(_) => Ok(()),
             Err(_) => Err(OpenError),

@@ -202,13 +202,14 @@ mod tests {
     #[test]
     fn a_longer_session_key_changes_only_the_keys_of_aes_256() {
         let hash = PreauthHash::default();
-        let (full, cut) = (SessionKey::from_bytes(&[7; 32]), SessionKey::from_bytes(&[7; 16]));
+        let full = SessionKey::from_bytes(&[7; 32]);
+        let cut = SessionKey::from_bytes(&[7; 16]);
         let keys = |key: Option<SessionKey>, schedule, cipher| {
             SessionKeys::derive(key.unwrap(), schedule, Some(cipher))
         };
         let differ = |schedule, cipher| {
-            let (full, cut) =
-                (keys(full.clone(), schedule, cipher), keys(cut.clone(), schedule, cipher));
+            let full = keys(full.clone(), schedule, cipher);
+            let cut = keys(cut.clone(), schedule, cipher);
             assert_eq!((&full.signing, &full.application), (&cut.signing, &cut.application));
             full.ciphers != cut.ciphers
         };

@@ -14,7 +14,8 @@ pub struct FileLevelTrim {
 
 impl FsctlPayload for FileLevelTrim {
     fn decode_from(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (key, count) = (r.u32()?, r.u32()? as usize);
+        let key = r.u32()?;
+        let count = r.u32()? as usize;
         if r.remaining() / FILE_RANGE_SIZE < count {
             return Err(DecodeError::Truncated);
         }

@@ -121,8 +121,10 @@ impl SymbolicLink {
 
     /// Writes the data of the reparse point.
     pub fn encode(&self, w: &mut Writer) {
-        let (substitute_offset, substitute_length) = (w.slot16(), w.slot16());
-        let (print_offset, print_length) = (w.slot16(), w.slot16());
+        let substitute_offset = w.slot16();
+        let substitute_length = w.slot16();
+        let print_offset = w.slot16();
+        let print_length = w.slot16();
         w.u32(if self.relative { SYMLINK_FLAG_RELATIVE } else { 0 });
         let substitute = w.measured(|w| w.utf16(&self.substitute_name));
         let print = w.measured(|w| w.utf16(&self.print_name));

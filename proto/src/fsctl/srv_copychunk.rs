@@ -30,7 +30,9 @@ impl FsctlPayload for SrvCopychunkCopy {
         }
         let mut chunks = Vec::with_capacity(count);
         for _ in 0..count {
-            let (source_offset, target_offset, length) = (r.u64()?, r.u64()?, r.u32()?);
+            let source_offset = r.u64()?;
+            let target_offset = r.u64()?;
+            let length = r.u32()?;
             r.skip(4)?;
             chunks.push(SrvCopychunk { source_offset, target_offset, length });
         }

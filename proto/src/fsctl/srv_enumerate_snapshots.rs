@@ -37,7 +37,8 @@ fn array_size(count: u32) -> u32 {
 
 impl FsctlPayload for SrvSnapshotArray {
     fn decode_from(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (count, returned) = (r.u32()?, r.u32()?);
+        let count = r.u32()?;
+        let returned = r.u32()?;
         r.skip(4)?;
         let mut snapshots = Vec::new();
         for _ in 0..returned {

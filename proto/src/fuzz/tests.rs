@@ -97,7 +97,8 @@ fn targets_hold_over_bytes_that_are_moved_and_repeated() {
             for _ in 0..200 {
                 let mut bytes = golden.clone();
                 for _ in 0..1 + random(4) {
-                    let (from, to) = (random(bytes.len()), random(bytes.len()));
+                    let from = random(bytes.len());
+                    let to = random(bytes.len());
                     let length = random(16).min(bytes.len() - from.max(to));
                     bytes.copy_within(from..from + length, to);
                     bytes[to] ^= 1 << random(8);

@@ -182,7 +182,8 @@ mod tests {
         let bytes = error.to_bytes();
         assert_eq!(SymlinkError::decode(&bytes), Ok(error.clone()));
         for name in ["a", "ab", "abc", "abcd"] {
-            let (substitute_name, print_name) = (name.to_owned(), name.to_owned());
+            let substitute_name = name.to_owned();
+            let print_name = name.to_owned();
             let link = SymbolicLink { substitute_name, print_name, relative: true };
             let bytes = SymlinkError { unparsed_path_length: 0, link }.to_bytes();
             assert_eq!(bytes.len() % 8, 0);

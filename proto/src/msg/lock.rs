@@ -52,7 +52,8 @@ impl Message for LockRequest {
         }
         let mut locks = Vec::with_capacity(count);
         for _ in 0..count {
-            let (offset, length) = (r.u64()?, r.u64()?);
+            let offset = r.u64()?;
+            let length = r.u64()?;
             let flags = LockFlags(r.u32()?);
             r.skip(4)?;
             locks.push(LockElement { offset, length, flags });

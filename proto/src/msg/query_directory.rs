@@ -42,7 +42,8 @@ impl Message for QueryDirectoryRequest {
         let flags = QueryDirectoryFlags(r.u8()?);
         let file_index = r.u32()?;
         let file_id = file_id(&mut r)?;
-        let (offset, length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let offset = usize::from(r.u16()?);
+        let length = usize::from(r.u16()?);
         let output_buffer_length = r.u32()?;
         Ok(QueryDirectoryRequest {
             file_information_class,
@@ -60,7 +61,8 @@ impl Message for QueryDirectoryRequest {
         w.u8(self.flags.0);
         w.u32(self.file_index);
         put_file_id(w, self.file_id);
-        let (offset, length) = (w.slot16(), w.slot16());
+        let offset = w.slot16();
+        let length = w.slot16();
         w.u32(self.output_buffer_length);
         w.fill16_here(offset);
         let written = w.measured(|w| w.utf16(&self.file_name));
@@ -82,7 +84,8 @@ impl Message for QueryDirectoryResponse {
     fn decode(message: &Bytes) -> Result<Self, DecodeError> {
         let mut r = body(message)?;
         r.structure_size(RESPONSE_SIZE)?;
-        let (offset, length) = (usize::from(r.u16()?), r.u32()? as usize);
+        let offset = usize::from(r.u16()?);
+        let length = r.u32()? as usize;
         Ok(QueryDirectoryResponse { output: r.part(offset, length)?.shared() })
     }
 

@@ -113,7 +113,8 @@ impl Message for QueryInfoResponse {
     fn decode(message: &Bytes) -> Result<Self, DecodeError> {
         let mut r = body(message)?;
         r.structure_size(RESPONSE_SIZE)?;
-        let (offset, length) = (usize::from(r.u16()?), r.u32()? as usize);
+        let offset = usize::from(r.u16()?);
+        let length = r.u32()? as usize;
         Ok(QueryInfoResponse { output: r.part(offset, length)?.shared() })
     }
 

@@ -68,7 +68,8 @@ impl Message for ReadRequest {
         let minimum_count = r.u32()?;
         let channel = Channel(r.u32()?);
         let remaining_bytes = r.u32()?;
-        let (info_offset, info_length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let info_offset = usize::from(r.u16()?);
+        let info_length = usize::from(r.u16()?);
         // Without a channel, the two fields have no meaning and may contain anything.
         let info_length = if channel == Channel::NONE { 0 } else { info_length };
         Ok(ReadRequest {
@@ -94,7 +95,8 @@ impl Message for ReadRequest {
         w.u32(self.minimum_count);
         w.u32(self.channel.0);
         w.u32(self.remaining_bytes);
-        let (info_offset, info_length) = (w.slot16(), w.slot16());
+        let info_offset = w.slot16();
+        let info_length = w.slot16();
         if self.read_channel_info.is_empty() {
             // The structure size counts one byte of buffer, which servers require.
             w.u8(0);

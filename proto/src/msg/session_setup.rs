@@ -64,7 +64,8 @@ impl Message for SessionSetupRequest {
         let security_mode = SecurityMode(u16::from(r.u8()?));
         let capabilities = GlobalCapabilities(r.u32()?);
         r.skip(4)?;
-        let (offset, length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let offset = usize::from(r.u16()?);
+        let length = usize::from(r.u16()?);
         let previous_session_id = SessionId(r.u64()?);
         Ok(SessionSetupRequest {
             flags,
@@ -81,7 +82,8 @@ impl Message for SessionSetupRequest {
         w.u8(self.security_mode.0 as u8);
         w.u32(self.capabilities.0);
         w.u32(0);
-        let (offset, length) = (w.slot16(), w.slot16());
+        let offset = w.slot16();
+        let length = w.slot16();
         w.u64(self.previous_session_id.0);
         w.fill16_here(offset);
         w.fill16(length, self.security_buffer.len());
@@ -111,7 +113,8 @@ impl Message for SessionSetupResponse {
         let mut r = body(message)?;
         r.structure_size(RESPONSE_SIZE)?;
         let session_flags = SessionFlags(r.u16()?);
-        let (offset, length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let offset = usize::from(r.u16()?);
+        let length = usize::from(r.u16()?);
         let security_buffer = r.part(offset, length)?.shared();
         Ok(SessionSetupResponse { session_flags, security_buffer })
     }
@@ -119,7 +122,8 @@ impl Message for SessionSetupResponse {
     fn encode(&self, w: &mut Writer) {
         w.u16(RESPONSE_SIZE);
         w.u16(self.session_flags.0);
-        let (offset, length) = (w.slot16(), w.slot16());
+        let offset = w.slot16();
+        let length = w.slot16();
         w.fill16_here(offset);
         w.fill16(length, self.security_buffer.len());
         w.bytes(&self.security_buffer);

@@ -124,7 +124,8 @@ impl Message for TreeConnectRequest {
         let mut r = body(message)?;
         r.structure_size(REQUEST_SIZE)?;
         let flags = TreeConnectFlags(r.u16()?);
-        let (offset, length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let offset = usize::from(r.u16()?);
+        let length = usize::from(r.u16()?);
         let contexts = if flags.contains(TreeConnectFlags::EXTENSION_PRESENT) {
             extension(&mut r)?
         } else {
@@ -136,7 +137,8 @@ impl Message for TreeConnectRequest {
     fn encode(&self, w: &mut Writer) {
         w.u16(REQUEST_SIZE);
         w.u16(self.flags.0);
-        let (offset, length) = (w.slot16(), w.slot16());
+        let offset = w.slot16();
+        let length = w.slot16();
         let contexts_offset = if self.flags.contains(TreeConnectFlags::EXTENSION_PRESENT) {
             let slot = w.slot32();
             w.u16(u16::try_from(self.contexts.len()).unwrap_or(u16::MAX));

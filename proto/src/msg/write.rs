@@ -63,7 +63,8 @@ impl Message for WriteRequest {
         let file_id = file_id(&mut r)?;
         let channel = Channel(r.u32()?);
         let remaining_bytes = r.u32()?;
-        let (info_offset, info_length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let info_offset = usize::from(r.u16()?);
+        let info_length = usize::from(r.u16()?);
         let flags = WriteFlags(r.u32()?);
         let info_length = if channel == Channel::NONE { 0 } else { info_length };
         Ok(WriteRequest {
@@ -86,7 +87,8 @@ impl Message for WriteRequest {
         put_file_id(w, self.file_id);
         w.u32(self.channel.0);
         w.u32(self.remaining_bytes);
-        let (info_offset, info_length) = (w.slot16(), w.slot16());
+        let info_offset = w.slot16();
+        let info_length = w.slot16();
         w.u32(self.flags.0);
         if !self.write_channel_info.is_empty() {
             w.fill16_here(info_offset);

@@ -111,7 +111,9 @@ fn read_tower(octets: &[u8], request: &mut MapRequest) -> Result<(), DecodeError
         match Protocol(left.u8()?) {
             // The transfer syntax has the same form, and comes second.
             Protocol::UUID if floor == 0 => {
-                let (uuid, major, minor) = (left.guid()?, left.u16()?, right.u16()?);
+                let uuid = left.guid()?;
+                let major = left.u16()?;
+                let minor = right.u16()?;
                 request.interface = Some(SyntaxId { uuid, major, minor });
             }
             Protocol::TCP => request.over_tcp = true,

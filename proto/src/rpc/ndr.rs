@@ -54,7 +54,9 @@ impl<'a> NdrReader<'a> {
 
     /// Reads the characters of an RPC_UNICODE_STRING, which have no null.
     pub(crate) fn characters(&mut self) -> Result<String, DecodeError> {
-        let (maximum, offset, count) = (self.u32()?, self.u32()?, self.u32()?);
+        let maximum = self.u32()?;
+        let offset = self.u32()?;
+        let count = self.u32()?;
         if offset != 0 || count > maximum {
             return Err(DecodeError::Length);
         }

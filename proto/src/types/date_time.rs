@@ -60,7 +60,8 @@ impl DateTime {
             days -= days_of_month(year, month);
             month += 1;
         }
-        let (hour, minute) = (seconds / 3600 % 24, seconds / 60 % 60);
+        let hour = seconds / 3600 % 24;
+        let minute = seconds / 60 % 60;
         DateTime { year, month, day: days + 1, hour, minute, second: seconds % 60 }
     }
 }

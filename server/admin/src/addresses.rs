@@ -106,7 +106,8 @@ fn is_at(socket: &str, address: IpAddr) -> bool {
 
 /// The command that moves an address to a node. Refused if the node takes no addresses.
 pub(super) fn move_to(state: &State, text: &str, node: u64) -> Result<Command, Status> {
-    let (address, to) = (parse(text)?, NodeId(node));
+    let address = parse(text)?;
+    let to = NodeId(node);
     must_be_settled(state, address)?;
     if !state.fit_carriers().any(|life| life.node == to) {
         let fit: Vec<String> = state.fit_carriers().map(|life| life.node.0.to_string()).collect();

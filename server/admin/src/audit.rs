@@ -59,7 +59,8 @@ fn event_of(command: &Command) -> (&'static str, String) {
         Command::PutGroup { name } => ("add group", name.clone()),
         Command::RemoveGroup { name } => ("remove group", name.clone()),
         Command::ChangeMembers { group, added, removed } => {
-            let (added, removed) = (added.join(", "), removed.join(", "));
+            let added = added.join(", ");
+            let removed = removed.join(", ");
             ("change group", format!("{group}: added {added}; removed {removed}"))
         }
         Command::PutShare { settings, replace: false } => ("add share", settings.name.clone()),

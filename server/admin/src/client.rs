@@ -129,7 +129,9 @@ impl AdminClient {
         sids: Option<pb::Sids>,
         disabled: Option<bool>,
     ) -> Result<(), AdminError> {
-        let (put, name, nt_hash) = (pb::Put::Change.into(), name.to_owned(), Vec::new());
+        let put = pb::Put::Change.into();
+        let name = name.to_owned();
+        let nt_hash = Vec::new();
         let kerberos_keys = Vec::new();
         let request = pb::PutUserRequest { put, name, nt_hash, sids, disabled, kerberos_keys };
         self.stub.put_user(request).await?;
@@ -320,7 +322,8 @@ impl AdminClient {
         let mut files: Vec<pb::OpenFile> = Vec::new();
         loop {
             let after = files.last().map_or(0, |file| file.id);
-            let (below, user) = (below.to_owned(), user.to_owned());
+            let below = below.to_owned();
+            let user = user.to_owned();
             let request = pb::ListFilesRequest { below, user, after };
             let part = self.stub.list_files(request).await?.into_inner();
             self.note_age(part.as_of_micros);

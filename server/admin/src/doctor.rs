@@ -18,7 +18,8 @@ use super::pb::finding::Level as Wire;
 
 /// Measures the connection to every other node of the cluster.
 pub(super) async fn examine_peers(node: &Node, limits: &PathLimits) -> pb::Findings {
-    let (state, me) = (node.cluster.state(), node.cluster.life().node);
+    let state = node.cluster.state();
+    let me = node.cluster.life().node;
     let others = storage_members(node).filter(|other| *other != me).collect::<Vec<_>>();
     let mut findings = Vec::new();
     if others.is_empty() {
@@ -46,7 +47,8 @@ pub(super) async fn examine_peers(node: &Node, limits: &PathLimits) -> pb::Findi
 /// # Errors
 /// Names a node whose clock is wrong or could not be read.
 pub(super) async fn must_keep_time(node: &Node) -> Result<(), Status> {
-    let (state, me) = (node.cluster.state(), node.cluster.life().node);
+    let state = node.cluster.state();
+    let me = node.cluster.life().node;
     let is_live = |other: &NodeId| {
         *other != me && state.node(*other).is_some_and(|record| record.status == NodeStatus::Live)
     };

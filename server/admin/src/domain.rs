@@ -179,7 +179,8 @@ fn names(entries: &[KeytabEntry<'_>]) -> BTreeSet<String> {
 
 /// A warning if clients cannot get a ticket for the name of the cluster.
 fn name_trouble(own: &ServerIdentity, names: &BTreeSet<String>) -> Option<String> {
-    let (dns, netbios) = (&own.names.dns, own.names.netbios.to_ascii_lowercase());
+    let dns = &own.names.dns;
+    let netbios = own.names.netbios.to_ascii_lowercase();
     let is_own = |name: &String| {
         name == dns || *name == netbios || name.split('.').next() == Some(netbios.as_str())
     };

@@ -92,7 +92,8 @@ fn letters(state: LeaseState) -> String {
 
 /// True if the request selects the file. Names are compared without case, as clients do.
 pub(super) fn is_meant(file: &pb::OpenFile, request: &pb::ListFilesRequest) -> bool {
-    let (path, below) = (file.path.to_lowercase(), request.below.to_lowercase());
+    let path = file.path.to_lowercase();
+    let below = request.below.to_lowercase();
     let below = below.trim_matches('/');
     let rest = path.strip_prefix(below);
     let is_below = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', ':']));

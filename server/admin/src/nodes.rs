@@ -33,7 +33,8 @@ pub(super) fn fence(
     fencings: &FenceLog,
     request: &pb::FenceNodeRequest,
 ) -> Result<pb::FenceNodeReply, Status> {
-    let (state, node) = (cluster.state(), NodeId(request.node));
+    let state = cluster.state();
+    let node = NodeId(request.node);
     let record = record_of(&state, node)?;
     if request.incarnation != 0 && request.incarnation != record.incarnation.0 {
         let detail = format!("it joined again as incarnation {}", record.incarnation.0);
@@ -88,7 +89,8 @@ pub(super) async fn confirm_fenced(cluster: &dyn Cluster, node: NodeId) -> Resul
             )));
         }
     }
-    let (life, proof) = (record.life(node), FenceProof::Command { exit_status: 0 });
+    let life = record.life(node);
+    let proof = FenceProof::Command { exit_status: 0 };
     tracing::warn!(?life, "an administrator says that this node can touch no storage any more");
     match cluster.submit(Command::FenceNode { life, proof, volumes: Vec::new() }).await {
         Ok(Outcome::Done) => Ok(()),
@@ -113,7 +115,8 @@ pub(super) async fn drain(
     if !state.is_current(life) {
         return Err(Status::aborted(format!("node {} has ended meanwhile", node.0)));
     }
-    let (sessions, opens) = (state.node_sessions(life).count(), state.node_opens(life).count());
+    let sessions = state.node_sessions(life).count();
+    let opens = state.node_opens(life).count();
     Ok(pb::DrainNodeReply {
         // This node's replica may lag behind that of the drained node.
         drained: answer == Ok(PeerReply::Done) && sessions == 0,

@@ -64,7 +64,8 @@ impl BeforeJoin {
 /// # Errors
 /// The node is shutting down.
 pub(super) async fn read(membership: &Membership) -> Result<Reading, Status> {
-    let (cluster, clock) = (&membership.cluster, &membership.node.clock);
+    let cluster = &membership.cluster;
+    let clock = &membership.node.clock;
     let wait = if cluster.node_lease().is_connected() { LEADER_WAIT } else { ELECTION_WAIT };
     let is_current = match timeout(wait, cluster.read_index()).await {
         Ok(Ok(())) => true,
@@ -89,7 +90,9 @@ pub fn ago(age: Duration) -> String {
 /// A time since 1970 for people, such as "2026-12-23 at 20:51:07 UTC".
 pub fn moment(time: Duration) -> String {
     let second = time.as_secs() % 86_400;
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+    let hour = second / 3_600;
+    let minute = second / 60 % 60;
+    let second = second % 60;
     format!("{} at {hour:02}:{minute:02}:{second:02} UTC", date(time))
 }
 

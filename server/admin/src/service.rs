@@ -268,7 +268,8 @@ impl Admin for AdminService {
         let request = request.into_inner();
         let who = format!("user «{}»", request.name);
         let replace = request.put == i32::from(pb::Put::Change);
-        let (mut before, mut own) = (None, None);
+        let mut before = None;
+        let mut own = None;
         if replace {
             self.catch_up().await?;
             let state = self.cluster()?.state();

@@ -46,7 +46,9 @@ impl<'a> Names<'a> {
     fn ask<T>(&self, ask: impl FnOnce(&Facts<'_>) -> T) -> T {
         let nobody = Sid::default();
         let caller = Token::new(&nobody, &[]);
-        let (state, identity, domain_names) = (self.state, &self.identity, self.domain_names);
+        let state = self.state;
+        let identity = &self.identity;
+        let domain_names = self.domain_names;
         ask(&Facts { state, identity, caller, now: FileTime(0), domain_names })
     }
 
@@ -157,7 +159,8 @@ pub(super) async fn list(node: &Node, share: &str) -> Result<pb::ShareAccessRepl
     };
     let cluster_id = names.identity.cluster_id;
     let users = state.users().map(|user| {
-        let (sid, groups) = (sid_of(cluster_id, user), groups_of(&state, cluster_id, user));
+        let sid = sid_of(cluster_id, user);
+        let groups = groups_of(&state, cluster_id, user);
         let token = Token::new(&sid, &groups);
         let applies = share.access.iter().zip(1..).filter(|(entry, _)| token.holds(&entry.sid));
         pb::UserAccess {

@@ -45,8 +45,11 @@ pub(super) fn status_of(
     view: &dyn NodeView,
     fencings: &FenceLog,
 ) -> pb::StatusReply {
-    let (life, applied, state) = (cluster.life(), cluster.applied(), cluster.state());
-    let (info, members) = (state.cluster(), cluster.members());
+    let life = cluster.life();
+    let applied = cluster.applied();
+    let state = cluster.state();
+    let info = state.cluster();
+    let members = cluster.members();
     let mut nodes = nodes_of(&state, &members, reports);
     if !cluster.node_lease().is_connected() {
         let answers = |node: NodeId| node == life.node || reports.contains_key(&node);

@@ -7,7 +7,8 @@ use tonic::Status;
 
 /// Refuses a share whose folder this node does not find: clients would not find it either.
 pub(super) async fn must_have_folder(node: &Node, settings: &ShareSettings) -> Result<(), Status> {
-    let (id, path) = (settings.volume.0, &settings.path);
+    let id = settings.volume.0;
+    let path = &settings.path;
     let Some(volume) = node.volume(settings.volume) else {
         return Err(Status::failed_precondition(format!(
             "this node has no volume {id}: ask another one"
@@ -57,7 +58,8 @@ mod tests {
             Arc::new(LocalVolume::open(scratch.path(), VolumeId(1)).unwrap());
         let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume)]));
         let told = async |volume: u64, path: &str| {
-            let (volume, path) = (VolumeId(volume), path.to_owned());
+            let volume = VolumeId(volume);
+            let path = path.to_owned();
             let settings = ShareSettings { volume, path, ..ShareSettings::default() };
             let answer = must_have_folder(&node, &settings).await;
             answer.err().map(|status| status.message().to_owned()).unwrap_or_default()

@@ -132,7 +132,8 @@ async fn find_object(
     let root = volume.root(by, &VolumePath::parse(&settings.path).map_err(wrong)?).await;
     let root = root.map_err(wrong)?;
     let components: Vec<&str> = inner.split('/').filter(|name| !name.is_empty()).collect();
-    let (mut place, mut security) = (root.place(), None);
+    let mut place = root.place();
+    let mut security = None;
     let mut closed_folder = None;
     for depth in 1..=components.len() {
         let resolved = volume.resolve(by, &root, &components[..depth]).await.map_err(wrong)?;
@@ -229,8 +230,8 @@ fn by_object(
 }
 
 fn by_list(names: &Names<'_>, descriptor: &SecurityDescriptor, rule: Rule) -> Decision {
-    let (allowed, decider) =
-        (rule.allows(), if rule == Rule::Owner { "owner" } else { "access_list" });
+    let allowed = rule.allows();
+    let decider = if rule == Rule::Owner { "owner" } else { "access_list" };
     let (entry, because) = match rule {
         Rule::NoList => (0, "the file has no access control list, and is open to everybody".into()),
         Rule::Owner => (0, "the user owns the file, and may always change its permissions".into()),
@@ -254,7 +255,8 @@ fn sid_at(descriptor: &SecurityDescriptor, number: usize) -> Option<&Sid> {
 
 /// Explains a descriptor that follows from owner, mode and POSIX ACL.
 fn by_mode(unix: &UnixRights, descriptor: &SecurityDescriptor, rule: Rule) -> Decision {
-    let (allowed, mode) = (rule.allows(), unix.mode & 0o7777);
+    let allowed = rule.allows();
+    let mode = unix.mode & 0o7777;
     let does = if allowed { "allows" } else { "denies" };
     let owner = unix.owner;
     let decided = |rule, because| Decision { allowed, rule, entry: 0, because };
@@ -335,7 +337,8 @@ mod tests {
         let absent = ask("data/absent").await.unwrap_err();
         assert!(absent.message().contains("there is no «absent»"), "{absent}");
 
-        let (sid, access) = (Sid::everyone(), SHARE_READ);
+        let sid = Sid::everyone();
+        let access = SHARE_READ;
         cluster.apply(Command::ChangeShareAccess {
             share: "data".to_owned(),
             entries: vec![ShareEntry { sid, access, denied: false }],

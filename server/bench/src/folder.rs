@@ -165,9 +165,11 @@ async fn remove(client: &Arc<Client>, path: String) -> Result<(), RequestError> 
     let files: Arc<[String]> =
         files.into_iter().map(|file| format!("{path}\\{}", file.name)).collect();
     let client = client.clone();
-    let (shared, names) = (client.clone(), files.clone());
+    let shared = client.clone();
+    let names = files.clone();
     load::each(files.len(), None, DELETIONS, move |_, number| {
-        let (client, name) = (shared.clone(), names[number].clone());
+        let client = shared.clone();
+        let name = names[number].clone();
         async move { delete(&client, name).await }
     })
     .await?;

@@ -32,9 +32,12 @@ pub async fn measure(bench: &Bench, clients: &Clients, until: Until) -> Measured
     }
     let shared = clients.clone();
     let operation = move |pair: usize| {
-        let (clients, path) = (shared.clone(), path(pair * 2));
+        let clients = shared.clone();
+        let path = path(pair * 2);
         async move {
-            let (holder, other, key) = (&clients[pair * 2], &clients[pair * 2 + 1], new_guid());
+            let holder = &clients[pair * 2];
+            let other = &clients[pair * 2 + 1];
+            let key = new_guid();
             let held = holder.open_leased(opening(path.clone()), key).await?;
             let begun = Instant::now();
             let opened = other.create(opening(path)).await?;

@@ -15,7 +15,8 @@ pub async fn list(bench: &Bench, clients: &Clients) -> Measured {
     bench.progress.doing("creating files");
     let path = bench.folder.path("list");
     folder::create(&clients[0], path.clone()).await?;
-    let (shared, parent) = (clients.clone(), path.clone());
+    let shared = clients.clone();
+    let parent = path.clone();
     each(bench.files, Some(&bench.stop), clients.len() * DEPTH, move |worker, number| {
         let clients = shared.clone();
         let request = creating(format!("{parent}\\a file with number {number}"));
@@ -32,7 +33,8 @@ pub async fn list(bench: &Bench, clients: &Clients) -> Measured {
     bench.progress.doing("listing");
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let (clients, path) = (shared.clone(), path.clone());
+        let clients = shared.clone();
+        let path = path.clone();
         async move {
             let begun = Instant::now();
             folder::list(&clients[worker], path).await?;

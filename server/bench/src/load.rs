@@ -38,8 +38,10 @@ where
     let has_failed = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
     for worker in 0..workers {
-        let (operation, stop) = (operation.clone(), stop.clone());
-        let (latencies, has_failed) = (latencies.clone(), has_failed.clone());
+        let operation = operation.clone();
+        let stop = stop.clone();
+        let latencies = latencies.clone();
+        let has_failed = has_failed.clone();
         tasks.spawn(async move {
             loop {
                 match operation(worker).await {
@@ -75,7 +77,9 @@ where
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for worker in 0..workers.min(count) {
-        let (operation, stop, next) = (operation.clone(), stop.cloned(), next.clone());
+        let operation = operation.clone();
+        let stop = stop.cloned();
+        let next = next.clone();
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed) as usize;

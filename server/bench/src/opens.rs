@@ -80,7 +80,8 @@ pub async fn persistent(bench: &Bench, clients: &Clients) -> Measured {
 
 /// Creates files that are deleted when they are closed, and closes them. Each has a new name.
 pub async fn temporary(bench: &Bench, clients: &Clients, handle: Handle) -> Measured {
-    let (folder, numbers) = (bench.folder.clone(), Arc::<AtomicU64>::default());
+    let folder = bench.folder.clone();
+    let numbers = Arc::<AtomicU64>::default();
     let request = move |client: usize| {
         let number = numbers.fetch_add(1, Ordering::Relaxed);
         let mut request = creating(folder.path_of(client, &format!("temp-{number}")));
@@ -96,9 +97,11 @@ pub async fn temporary(bench: &Bench, clients: &Clients, handle: Handle) -> Meas
     }
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let (clients, request) = (shared.clone(), request(worker));
+        let clients = shared.clone();
+        let request = request(worker);
         async move {
-            let (client, begun) = (&clients[worker], Instant::now());
+            let client = &clients[worker];
+            let begun = Instant::now();
             client.close(client.create(request).await?.file_id).await?;
             Ok(begun.elapsed())
         }
@@ -139,9 +142,12 @@ async fn opens_and_closes(
 ) -> Measured {
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let (clients, request) = (shared.clone(), request(worker));
+        let clients = shared.clone();
+        let request = request(worker);
         async move {
-            let (client, lease, begun) = (&clients[worker], new_guid(), Instant::now());
+            let client = &clients[worker];
+            let lease = new_guid();
+            let begun = Instant::now();
             let opened = client.open_leased(request, lease).await?;
             client.close_leased(opened.file_id, lease).await?;
             Ok(begun.elapsed())
@@ -155,7 +161,8 @@ pub async fn stat(bench: &Bench, clients: &Clients) -> Measured {
     let path = create_files(bench, clients, "stat").await?;
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let (open, query) = (opening_for_attributes(path(worker)), querying(FileId::ANY));
+        let open = opening_for_attributes(path(worker));
+        let query = querying(FileId::ANY);
         let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
         let clients = shared.clone();
         async move {
@@ -176,7 +183,8 @@ pub async fn query(bench: &Bench, clients: &Clients) -> Measured {
     let files: Arc<[FileId]> = try_join_all(opened).await?.iter().map(|it| it.file_id).collect();
     let shared = clients.clone();
     let operation = move |worker: usize| {
-        let (clients, query) = (shared.clone(), querying(files[worker]));
+        let clients = shared.clone();
+        let query = querying(files[worker]);
         async move {
             let begun = Instant::now();
             clients[worker].ask(query).await?;
@@ -203,11 +211,14 @@ fn querying(file_id: FileId) -> QueryInfoRequest {
 
 /// Creates files and deletes them, with an open and a close for each.
 pub async fn create(bench: &Bench, clients: &Clients) -> Measured {
-    let (shared, folder) = (clients.clone(), bench.folder.clone());
+    let shared = clients.clone();
+    let folder = bench.folder.clone();
     let operation = move |worker: usize| {
-        let (clients, path) = (shared.clone(), folder.path_of(worker, "create"));
+        let clients = shared.clone();
+        let path = folder.path_of(worker, "create");
         async move {
-            let (client, begun) = (&clients[worker], Instant::now());
+            let client = &clients[worker];
+            let begun = Instant::now();
             let created = client.create(creating(path.clone())).await?;
             client.close(created.file_id).await?;
             let opened = client.create(deleting(path)).await?;

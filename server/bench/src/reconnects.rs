@@ -39,7 +39,8 @@ impl Holder {
             None => DurableHandleFlags::PERSISTENT,
             Some(_) => DurableHandleFlags::NONE,
         };
-        let (create_guid, lease) = (new_guid(), new_guid());
+        let create_guid = new_guid();
+        let lease = new_guid();
         let durable = DurableHandleRequestV2 { timeout: KEPT_MILLIS, flags, create_guid };
         let mut request = opening(path.clone());
         request.contexts.durable_request_v2 = Some(durable);
@@ -62,7 +63,9 @@ impl Holder {
     /// Loses the connection, logs on again and gets the file back.
     async fn reconnect(&mut self, account: &Account) -> Result<(), RequestError> {
         let Client { server, guid, logon, .. } = &self.client;
-        let (server, guid, session) = (server.clone(), *guid, logon.session);
+        let server = server.clone();
+        let guid = *guid;
+        let session = logon.session;
         self.client.disconnect();
         let client = Client::log_on(&server, account, guid, session).await;
         self.client = client.map_err(|_| RequestError::NoAnswer(server))?;
@@ -114,9 +117,11 @@ pub async fn measure(bench: &Bench, clients: &Clients) -> Measured {
         return Err(NoFigures::NotOffered(reason.to_owned()));
     };
     let holders: Arc<[Mutex<Holder>]> = holders.into_iter().map(Mutex::new).collect();
-    let (shared, account) = (holders.clone(), bench.account.clone());
+    let shared = holders.clone();
+    let account = bench.account.clone();
     let operation = move |worker: usize| {
-        let (holders, account) = (shared.clone(), account.clone());
+        let holders = shared.clone();
+        let account = account.clone();
         async move {
             let mut holder = holders[worker].lock().await;
             let begun = Instant::now();

@@ -89,7 +89,8 @@ impl Files {
 
     /// Fills the files, or begins with it: files on a slow server become shorter, so that this ends in time.
     async fn fill(self: &Arc<Files>, limit: Duration, stop: &Stop) -> Result<(), RequestError> {
-        let (begun, clients) = (Instant::now(), self.clients.len());
+        let begun = Instant::now();
+        let clients = self.clients.len();
         let blocks = clients * self.blocks.load(Ordering::Relaxed) as usize;
         let files = self.clone();
         each(blocks, Some(stop), clients * DEPTH, move |_, number| {

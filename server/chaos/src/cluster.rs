@@ -41,7 +41,8 @@ pub struct Cluster {
 impl Cluster {
     /// A cluster that serves nobody but the command: faults may close everything that is open.
     pub fn whole(nodes: Arc<dyn Nodes>, access: Settled) -> Cluster {
-        let (drained, striking) = (Mutex::default(), RwLock::new(()));
+        let drained = Mutex::default();
+        let striking = RwLock::new(());
         Cluster { nodes, access, own_share: None, drained, striking }
     }
 

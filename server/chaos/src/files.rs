@@ -25,7 +25,8 @@ impl Files {
         while let Some(inner) = folders.pop() {
             for entry in fs::read_dir(&inner)? {
                 let entry = entry?;
-                let (kind, path) = (entry.file_type()?, entry.path());
+                let kind = entry.file_type()?;
+                let path = entry.path();
                 let content = if kind.is_file() { Some(Content::of(&path)?) } else { None };
                 if kind.is_dir() {
                     folders.push(path.clone());
@@ -59,7 +60,8 @@ impl Files {
 
 impl Content {
     fn of(path: &Path) -> io::Result<Content> {
-        let (mut file, mut hash) = (File::open(path)?, HashWriter(Sha256::new()));
+        let mut file = File::open(path)?;
+        let mut hash = HashWriter(Sha256::new());
         let size = io::copy(&mut file, &mut hash)?;
         Ok(Content { size, hash: hash.0.finalize().into() })
     }

@@ -41,7 +41,8 @@ impl Access {
         // A word that is not UTF-8 may be the name of a file.
         let Some(text) = word.to_str() else { return word.to_owned() };
         let values = self.values(round);
-        let (mut filled, mut rest) = (String::with_capacity(text.len()), text);
+        let mut filled = String::with_capacity(text.len());
+        let mut rest = text;
         // One pass: a value that looks like a placeholder is not replaced again.
         while let Some(at) = rest.find('{') {
             filled.push_str(&rest[..at]);

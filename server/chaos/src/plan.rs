@@ -134,7 +134,8 @@ impl Source<'_> {
         };
         let fitting = number.filter(|number| range.contains(number));
         fitting.and_then(|number| T::try_from(number).ok()).ok_or_else(|| {
-            let (least, most) = (range.start(), range.end());
+            let least = range.start();
+            let most = range.end();
             self.wrong(&value.span(), format!("write a number from {least} to {most}"))
         })
     }
@@ -155,7 +156,9 @@ impl Source<'_> {
         let DeValue::Table(table) = entry.get_ref() else {
             return Err(self.wrong(&entry.span(), FAULT_FORM));
         };
-        let (mut every, mut begin, mut strike) = (1, None, None);
+        let mut every = 1;
+        let mut begin = None;
+        let mut strike = None;
         for (key, value) in table.iter() {
             match &**key.get_ref() {
                 "every" => every = self.number(value, 1..=1_000_000)?,

@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn nodes_are_found_at_addresses_that_other_hosts_can_use() {
         let found = |smb: &str| {
-            let (smb_address, peer_address) = (smb.to_owned(), "192.0.2.7:14451".to_owned());
+            let smb_address = smb.to_owned();
+            let peer_address = "192.0.2.7:14451".to_owned();
             client_address(&pb::Node { smb_address, peer_address, ..pb::Node::default() })
         };
         assert_eq!(found("0.0.0.0:445"), "192.0.2.7:445".parse().ok());

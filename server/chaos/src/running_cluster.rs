@@ -192,7 +192,8 @@ fn serving(status: &pb::StatusReply) -> BTreeMap<NodeId, SocketAddr> {
 
 /// Refuses a cluster if one of its nodes does not allow faults. Names each such node, and the setting that it lacks.
 fn must_allow_faults(status: &pb::StatusReply, targets: &[pb::FaultTarget]) -> Result<(), String> {
-    let (mut reasons, mut remedy) = (String::new(), "");
+    let mut reasons = String::new();
+    let mut remedy = "";
     for target in targets {
         let why = match target.answer() {
             Answer::Allowed => continue,
@@ -218,7 +219,8 @@ fn must_allow_faults(status: &pb::StatusReply, targets: &[pb::FaultTarget]) -> R
 
 /// A name that no share, user or folder has.
 async fn free_name(client: &mut AdminClient, volume: &Path) -> Result<String, Error> {
-    let (shares, users) = (client.shares().await?, client.users().await?);
+    let shares = client.shares().await?;
+    let users = client.users().await?;
     loop {
         let name = format!("chaos-{:08x}", HostRandom.next_u64() as u32);
         let is_taken = shares.iter().any(|share| share.name.eq_ignore_ascii_case(&name))

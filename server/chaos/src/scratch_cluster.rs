@@ -56,7 +56,8 @@ impl ScratchCluster {
         };
         let nodes = ChildNodes::new(Arc::clone(&layout), Arc::clone(&supervisor.processes));
         let cluster = Arc::new(Cluster::whole(Arc::new(nodes), access));
-        let (root, folder) = (layout.volume(), String::new());
+        let root = layout.volume();
+        let folder = String::new();
         let place = Place { volume: 1, like: root.clone(), root, folder };
         Ok(ScratchCluster {
             layout,
@@ -87,7 +88,8 @@ impl TestCluster for ScratchCluster {
 
     async fn ready(&self) -> Result<(), Error> {
         let Some(mut events) = self.events.lock().take() else { return Ok(()) };
-        let (layout, access) = (&self.layout, &self.cluster.access);
+        let layout = &self.layout;
+        let access = &self.cluster.access;
         let wanted = Access {
             share: access.share.clone(),
             user: Some(access.user.clone()),

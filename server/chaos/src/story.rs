@@ -161,7 +161,8 @@ fn fault_text(fault: Fault, moment: Option<super::moment::Moment>, node: NodeId)
 /// The steps as a list, connected by a line that shows how much time passed. Empty if there are none.
 pub fn timeline_html(events: &[Entry]) -> String {
     let steps = steps(events);
-    let (mut text, mut is_down) = (String::new(), false);
+    let mut text = String::new();
+    let mut is_down = false;
     for (index, step) in steps.iter().enumerate() {
         let until_next =
             steps.get(index + 1).map_or(Duration::ZERO, |next| next.after - step.after);
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn a_failover_begins_with_a_fault_or_with_an_unexpected_end() {
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         let struck = |fault, node| Event::Struck { fault, moment: None, node };
         let entries = entries(&[
             Event::Connected { node: one },
@@ -240,7 +242,8 @@ mod tests {
     fn what_repeats_is_told_once_for_each_fault() {
         let node = NodeId(1);
         let struck = Event::Struck { fault: Fault::Reset, moment: None, node };
-        let (lost, connected) = (Event::Disconnected, Event::Connected { node });
+        let lost = Event::Disconnected;
+        let connected = Event::Connected { node };
         let events = [lost, struck, lost, connected, lost, connected, Event::Served, struck, lost];
         let names: Vec<&str> = steps(&entries(&events)).iter().map(|step| step.name).collect();
         assert_eq!(names, ["Fault", "Noticed", "Reconnected", "Served", "Fault", "Noticed"]);

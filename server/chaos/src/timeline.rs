@@ -92,7 +92,8 @@ impl Timeline {
         let mut record = self.0.lock();
         let at = record.begun.elapsed().saturating_sub(ago);
         if matches!(event, Event::Struck { .. } | Event::NodeEnded { .. }) {
-            (record.waits_for_service, record.waits_for_write) = (true, true);
+            record.waits_for_service = true;
+            record.waits_for_write = true;
         }
         if let Event::Struck { fault, .. } = event {
             record.outage_begun = fault.ends_connections().then(Instant::now);

@@ -13,7 +13,8 @@ pub fn seconds(text: &str) -> Result<u64, String> {
 }
 
 fn with_units(text: &str) -> Option<u64> {
-    let (mut total, mut rest) = (0u64, text);
+    let mut total = 0u64;
+    let mut rest = text;
     loop {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
         let (unit, after) =
@@ -34,7 +35,8 @@ fn with_units(text: &str) -> Option<u64> {
 
 /// Parses the time for which a persistent handle waits for its client. Returns seconds.
 pub fn client_wait(text: &str) -> Result<u64, String> {
-    let (shortest, longest) = (CLIENT_WAIT_SECONDS.start(), CLIENT_WAIT_SECONDS.end());
+    let shortest = CLIENT_WAIT_SECONDS.start();
+    let longest = CLIENT_WAIT_SECONDS.end();
     let wait = seconds(text)?;
     match CLIENT_WAIT_SECONDS.contains(&wait) {
         true => Ok(wait),

@@ -124,7 +124,8 @@ mod tests {
 
     #[test]
     fn the_node_of_this_host_is_found_without_arguments() {
-        let (there, missing) = (Path::new("/"), Path::new("/nowhere/holdfast.toml"));
+        let there = Path::new("/");
+        let missing = Path::new("/nowhere/holdfast.toml");
         assert_eq!(file_of_this_host(Some("/a.toml".into()), there), Ok("/a.toml".into()));
         assert_eq!(file_of_this_host(None, there), Ok("/".into()));
         let told = file_of_this_host(None, missing).unwrap_err();

@@ -71,7 +71,8 @@ impl Error {
 
 fn text(functions: &Arc<Functions>, status: u32, kind: i32) -> Option<String> {
     let mut message = OwnedBuffer::new(functions);
-    let (mut minor, mut more) = (0, 0);
+    let mut minor = 0;
+    let mut more = 0;
     // SAFETY: all pointers are valid for the call, and the OID is static.
     let result = unsafe {
         (functions.display_status)(&mut minor, status, kind, &KERBEROS, &mut more, message.slot())

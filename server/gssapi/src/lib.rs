@@ -265,7 +265,8 @@ impl Accepted {
     /// Verifies the client's signature of a message (GSS_VerifyMIC).
     pub fn verify(&mut self, message: &[u8], signature: &[u8]) -> Result<(), Error> {
         let functions = self.context.functions().clone();
-        let (message, signature) = (Buffer::of(message), Buffer::of(signature));
+        let message = Buffer::of(message);
+        let signature = Buffer::of(signature);
         let status = call(&functions, |minor| {
             // SAFETY: the context is established, and the buffers are valid for the call.
             unsafe {

@@ -33,7 +33,8 @@ macro_rules! owner {
 
         impl Drop for $name {
             fn drop(&mut self) {
-                let ($functions, $handle) = (&self.functions, &mut self.handle);
+let $functions = &self.functions;
+let $handle = &mut self.handle;
                 let mut minor = 0;
                 let $minor = &mut minor;
                 // SAFETY: the handle is null or came from the library, and is released only here.
@@ -128,7 +129,9 @@ impl Name {
         let mut value = OwnedBuffer::new(&self.functions);
         let mut display = OwnedBuffer::new(&self.functions);
         // -1: from the first value on.
-        let (mut authenticated, mut complete, mut more) = (0, 0, -1);
+        let mut authenticated = 0;
+        let mut complete = 0;
+        let mut more = -1;
         let found = call(&self.functions, |minor| {
             // SAFETY: all pointers are valid for the call, and the library allocates the values.
             unsafe {

@@ -93,7 +93,8 @@ pub async fn run(node: &Arc<Node>, duty: &Duty) -> Result<(), VfsError> {
     }
     if result.is_ok() && node.cluster.may_end_later(duty.id) {
         sometimes!("deletion_is_answered_before_its_end_is_recorded");
-        let (node, duty) = (Arc::clone(node), duty.id);
+        let node = Arc::clone(node);
+        let duty = duty.id;
         tokio::spawn(async move {
             end(&node, duty, true).await;
             drop(held);
@@ -221,7 +222,8 @@ pub async fn step(node: &Node, duty: &Duty) -> Result<(), VfsError> {
         }
         DutyKind::Rename { file, from, to, replace, directory, aside, link } => {
             let vfs = node.volume(file.volume).ok_or(VfsError::NotSupported)?;
-            let (from_dir, to_dir) = (places::parent_dir(from)?, places::parent_dir(to)?);
+            let from_dir = places::parent_dir(from)?;
+            let to_dir = places::parent_dir(to)?;
             let what = Named { dir: &from_dir, name: from.name(), key: *file };
             let replaced = replace.zip(aside.as_ref());
             match (*replace, aside) {
@@ -286,7 +288,8 @@ async fn set_aside(
     from: &Place,
     aside: &Place,
 ) -> Result<(), VfsError> {
-    let (dir, hidden) = (places::parent_dir(from)?, places::parent_dir(aside)?);
+    let dir = places::parent_dir(from)?;
+    let hidden = places::parent_dir(aside)?;
     let what = Named { dir: &dir, name: from.name(), key: file };
     let mode = RenameMode::NeverReplace;
     let linked = vfs.link(node.issuer(), what, &hidden, aside.name(), mode).await;
@@ -328,7 +331,8 @@ async fn avoid_silly_rename(node: &Node, kind: &DutyKind) {
 /// Undoes [`set_aside`] after a failed rename, so that the file has only its own name again.
 async fn take_back(node: &Node, vfs: &dyn Vfs, file: FileKey, to: &Place, aside: &Place) {
     let taken_back = async {
-        let (dir, hidden) = (places::parent_dir(to)?, places::parent_dir(aside)?);
+        let dir = places::parent_dir(to)?;
+        let hidden = places::parent_dir(aside)?;
         let what = Named { dir: &hidden, name: aside.name(), key: file };
         vfs.rename(node.issuer(), what, &dir, to.name(), RenameMode::NeverReplace).await
     };
@@ -385,7 +389,8 @@ async fn close_unasked(node: &Arc<Node>, outcome: Outcome) {
     let Outcome::Granted(grant) = outcome else { return };
     let state = node.cluster.state();
     let Some(found) = state.open_at(grant.open) else { return };
-    let (findable, bound) = (found.is_findable(), found.bound_to());
+    let findable = found.is_findable();
+    let bound = found.bound_to();
     drop(state);
     if !findable {
         close_unanswered(node, grant.open).await;

@@ -80,7 +80,8 @@ impl TunnelCache {
 
     /// Creation time of the file that had the name last, if the file lost it a moment ago.
     pub fn creation(&self, dir: FileKey, name: &str) -> Option<FileTime> {
-        let (now, name) = (self.clock.boot(), FoldedName::new(name));
+        let now = self.clock.boot();
+        let name = FoldedName::new(name);
         let times = self.created.lock();
         let mut recent =
             times.iter().rev().take_while(|it| now.saturating_sub(it.at) < ENTRY_LIFETIME);
@@ -112,7 +113,8 @@ mod tests {
     #[test]
     fn a_creation_time_is_remembered_for_a_while() {
         let tunnel = TunnelCache::new(Arc::new(StillClock));
-        let (here, there) = (FileKey::default(), FileKey { file: 1, ..FileKey::default() });
+        let here = FileKey::default();
+        let there = FileKey { file: 1, ..FileKey::default() };
         for time in [1, 2] {
             tunnel.note_creation(here, "Report.docx", FileTime(time));
         }
@@ -125,7 +127,8 @@ mod tests {
     #[test]
     fn a_name_is_remembered_for_a_while_and_for_its_directory() {
         let tunnel = TunnelCache::new(Arc::new(StillClock));
-        let (here, there) = (FileKey::default(), FileKey { file: 1, ..FileKey::default() });
+        let here = FileKey::default();
+        let there = FileKey { file: 1, ..FileKey::default() };
         let long = "Annual report.docx";
         let short = short_name(long).expect("a short name");
         let change =

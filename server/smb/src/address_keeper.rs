@@ -133,7 +133,8 @@ impl AddressKeeper {
     }
 
     fn is_done(&self) -> bool {
-        let (state, life) = (self.node.cluster.state(), self.node.cluster.life());
+        let state = self.node.cluster.state();
+        let life = self.node.cluster.life();
         let has_moved_all = self.held.is_empty() && self.telling.is_empty();
         has_moved_all && (state.has_ended(life) || !state.addresses().is_carrier(life))
     }
@@ -148,7 +149,8 @@ impl AddressKeeper {
             self.note();
             return;
         }
-        let (state, life) = (self.node.cluster.state(), self.node.cluster.life());
+        let state = self.node.cluster.state();
+        let life = self.node.cluster.life();
         if !std::mem::replace(&mut self.cleaned, true) {
             self.remove_stale(&state);
         }
@@ -248,7 +250,8 @@ impl AddressKeeper {
         }
         warn!(%address, %error, "cannot add a floating address to the interface");
         self.refused.insert(address, now + RECOVERY);
-        let (state, life) = (self.node.cluster.state(), self.node.cluster.life());
+        let state = self.node.cluster.state();
+        let life = self.node.cluster.life();
         if let Some(other) = state.fit_carriers().find(|carrier| *carrier != life) {
             self.say(Some(address), Command::MoveAddress { address, to: other.node });
         }

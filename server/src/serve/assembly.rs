@@ -82,7 +82,8 @@ pub async fn run(
     let security = security(config, held, cluster_id, &clock)?;
     let credentials = security.credentials().cloned();
     let cluster_config = cluster_config(config, held, security, snapshots);
-    let (membership, stop) = (Arc::<OnceLock<Membership>>::default(), Signal::default());
+    let membership = Arc::<OnceLock<Membership>>::default();
+    let stop = Signal::default();
     let before = BeforeJoin { view: view.clone(), last_written: held.folder.log_written() };
     let admin = admin_service(config, &membership, fencings.clone(), waits, &storage, before);
     monitoring::begin(config.metrics.as_ref(), &admin);
@@ -140,7 +141,8 @@ fn admin_service(
     before: BeforeJoin,
 ) -> Arc<AdminService> {
     let volumes = config.volumes.keys().copied().collect();
-    let (membership, storage) = (membership.clone(), storage.clone());
+    let membership = membership.clone();
+    let storage = storage.clone();
     let service =
         AdminService::new(config.id, membership, fencings, volumes, waits, storage, before);
     Arc::new(service.with_audit_directory(config.folder.join(audit::DIRECTORY)))
@@ -208,7 +210,8 @@ struct Joined<'a> {
 impl Joined<'_> {
     /// Makes the server over these volumes, and shows it to the admin service.
     fn server(&self, volumes: Volumes) -> Arc<Node> {
-        let (clock, random) = (self.clock.clone(), self.random.clone());
+        let clock = self.clock.clone();
+        let random = self.random.clone();
         let node = Node::new(self.member.clone(), volumes, clock, random, self.descriptors);
         let node = Arc::new(node);
         node.storage.set_timers(self.config.timers.storage);
@@ -257,7 +260,8 @@ impl Joined<'_> {
         mut asked_to_end: Pin<&mut impl Future<Output = ()>>,
         mut admin: Pin<&mut impl Future<Output = Result<(), Error>>>,
     ) -> Result<Ended, Error> {
-        let (member, own) = (&self.member, node.clone());
+        let member = &self.member;
+        let own = node.clone();
         let lease = member.node_lease().clone();
         let may_touch = move || lease.holds(own.clock.boot()) && !own.service.is_withdrawn();
         let collecting = tokio::spawn(storage.volumes.clone().collect_streams(may_touch));

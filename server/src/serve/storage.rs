@@ -253,18 +253,21 @@ impl Storage {
             return Ok(());
         };
         let notes = self.notes(id, path);
-        let (mut waited, mut made) = (false, None);
+        let mut waited = false;
+        let mut made = None;
         loop {
             let read = path.clone();
             let found =
                 blocking(move || VolumeMark::read(&read).map_err(|error| error.to_string()));
             let found = found.await?;
             let ours = |mark: &&VolumeMark| mark.cluster == self.cluster_id && mark.volume == id;
-            let (known, own) = (cluster.state().volume_mark(id), found.as_ref().filter(ours));
+            let known = cluster.state().volume_mark(id);
+            let own = found.as_ref().filter(ours);
             match (known, own) {
                 (_, Some(mark)) if mark.adopted => {
                     self.submit(cluster, mark, true).await?;
-                    let (mut mark, path) = (mark.clone(), path.clone());
+                    let mut mark = mark.clone();
+                    let path = path.clone();
                     mark.adopted = false;
                     blocking(move || mark.replace(&path).map_err(|error| error.to_string()))
                         .await?;
@@ -279,7 +282,9 @@ impl Storage {
                 }
                 (None, Some(mark)) => self.submit(cluster, mark, false).await?,
                 (None, None) if found.is_none() => {
-                    let (at, mark, cluster_id) = (path.clone(), random_id(), self.cluster_id);
+                    let at = path.clone();
+                    let mark = random_id();
+                    let cluster_id = self.cluster_id;
                     let begin = move || {
                         VolumeMark::begin(&at, cluster_id, id, mark)
                             .map_err(|error| error.to_string())
@@ -331,7 +336,8 @@ impl Storage {
         mark: &VolumeMark,
         replace: bool,
     ) -> Result<(), Unserved> {
-        let (volume, mark) = (mark.volume, mark.mark);
+        let volume = mark.volume;
+        let mark = mark.mark;
         loop {
             match cluster.submit(Command::MarkVolume { volume, mark, replace }).await {
                 // If another node was faster, the state has the mark that counts.
@@ -524,7 +530,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_whose_storage_is_not_mounted_serves_nothing_until_it_is() {
         let scratch = TempDir::new().unwrap();
-        let (real, mount) = (scratch.path().join("real"), scratch.path().join("mount"));
+        let real = scratch.path().join("real");
+        let mount = scratch.path().join("mount");
         fs::create_dir(&real).unwrap();
         fs::create_dir(&mount).unwrap();
         let cluster = LocalCluster::new();
@@ -567,7 +574,8 @@ mod tests {
         let scratch = TempDir::new().unwrap();
         let real = scratch.path().join("real");
         fs::create_dir(&real).unwrap();
-        let (cluster, new_cluster) = (LocalCluster::new(), LocalCluster::new());
+        let cluster = LocalCluster::new();
+        let new_cluster = LocalCluster::new();
         let old = node(&scratch, "old", &real, OWN);
         assert_eq!(trouble(&old).await, "");
         old.settle(&cluster).await.unwrap();

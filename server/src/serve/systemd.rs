@@ -126,7 +126,8 @@ async fn report_state(
     admin: Arc<AdminService>,
     stopping: Arc<OnceLock<Instant>>,
 ) {
-    let (mut was_ready, mut told) = (false, String::new());
+    let mut was_ready = false;
+    let mut told = String::new();
     loop {
         let status = admin.status(Request::new(pb::StatusRequest {})).await;
         let status = status.map(|status| health::sentence(status.get_ref(), HostClock.wall()));

@@ -47,7 +47,9 @@ impl AppleDouble {
         for number in 0..usize::from(count) {
             let entry = HEAD + 12 * number;
             let [id, at, len] = [0, 4, 8].map(|field| word(data, entry + field));
-            let (id, at, len) = (id?, at? as usize, len? as usize);
+            let id = id?;
+            let at = at? as usize;
+            let len = len? as usize;
             match id {
                 RESOURCE_FORK => parsed.resource_fork = at as u64..(at + len) as u64,
                 DATES => parsed.backup = bytes_at(data, at + 8),

@@ -100,7 +100,8 @@ fn index_number(file: FileKey) -> u64 {
         bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ bits >> 31
     };
-    let (high, low) = ((file.file >> 64) as u64, file.file as u64);
+    let high = (file.file >> 64) as u64;
+    let low = file.file as u64;
     spread(spread(low.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ high).clamp(1, u64::MAX - 1)
 }
 

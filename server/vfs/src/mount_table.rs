@@ -47,7 +47,8 @@ fn parse(line: &str) -> Option<Mount> {
     let fields: Vec<&str> = mount.split(' ').collect();
     let (major, minor) = fields.get(2)?.split_once(':')?;
     let mut rest = filesystem.split(' ');
-    let (kind, source) = (rest.next()?, rest.next()?);
+    let kind = rest.next()?;
+    let source = rest.next()?;
     let options = fields.get(5)?.split(',').chain(rest.next().unwrap_or_default().split(','));
     Some(Mount {
         point: PathBuf::from(unescaped(fields.get(4)?)),

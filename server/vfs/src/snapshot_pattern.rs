@@ -109,7 +109,8 @@ impl SnapshotPattern {
             match part {
                 Part::Text(text) => name += text,
                 Part::Field(field) => {
-                    let (value, width) = (*value(&mut fields, *field), width(*field));
+                    let value = *value(&mut fields, *field);
+                    let width = width(*field);
                     name += &format!("{value:0width$}");
                 }
             }

@@ -159,7 +159,9 @@ impl UnixRights {
     fn entries(&self, acl: &[AclEntry], owner: &Sid, flags: AceFlags) -> Vec<Ace> {
         let mask = acl.iter().find(|entry| entry.tag == AclTag::Mask);
         let mask = mask.map_or(READ | WRITE | EXECUTE, |entry| entry.permissions);
-        let (mut users, mut groups, mut other) = (Vec::new(), Vec::new(), AccessMask::NONE);
+        let mut users = Vec::new();
+        let mut groups = Vec::new();
+        let mut other = AccessMask::NONE;
         let mut of_owner = AccessMask::NONE;
         for AclEntry { tag, permissions } in acl {
             match tag {

@@ -75,7 +75,8 @@ impl Caches {
     fn expired(&mut self, key: LeaseKey, epoch: u16) {
         self.expired.insert(key, epoch);
         if let Some(held) = self.leases.get_mut(&key) {
-            (held.since, held.missed) = (None, None);
+            held.since = None;
+            held.missed = None;
         }
     }
 
@@ -226,17 +227,22 @@ mod tests {
     }
 
     fn opened(file: &str) -> Event {
-        let (handle, open, file) = (HandleId(5), OpenId(5), file.to_owned());
+        let handle = HandleId(5);
+        let open = OpenId(5);
+        let file = file.to_owned();
         client(2, ClientEvent::Opened { handle, open, file, timeout: None, lease: Some(KEY) })
     }
 
     fn opened_by_writer() -> ClientEvent {
-        let (handle, open, file) = (HandleId(1), OpenId(9), "f".to_owned());
+        let handle = HandleId(1);
+        let open = OpenId(9);
+        let file = "f".to_owned();
         ClientEvent::Opened { handle, open, file, timeout: None, lease: None }
     }
 
     fn broken(epoch: u16) -> Event {
-        let (from, to) = (LeaseState::RH, LeaseState::NONE);
+        let from = LeaseState::RH;
+        let to = LeaseState::NONE;
         client(2, ClientEvent::BreakReceived { key: KEY, from, to, epoch })
     }
 
@@ -281,7 +287,8 @@ mod tests {
             judged(&[&before[..], &[ends, (9, confirmed(8))]].concat())
         };
         assert!(verdict(&[]).is_ok());
-        let (number, op) = (1, write_op(0));
+        let number = 1;
+        let op = write_op(0);
         assert!(
             verdict(&[(5, Event::Applied { number, by: by(1, 1, 9, 1), op, ok: true })]).is_err()
         );

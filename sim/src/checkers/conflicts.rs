@@ -96,7 +96,8 @@ mod tests {
             client(1, ClientEvent::LockInvoked { handle: HandleId(handle), block: block(0) })
         };
         let kept_out = |sent| {
-            let (handle, sent) = (HandleId(2), ms(sent));
+            let handle = HandleId(2);
+            let sent = ms(sent);
             client(2, ClientEvent::KeptOut { handle, block: block(0), sent })
         };
         let unlocked = client(1, ClientEvent::NotLocked { handle: HandleId(1), block: block(0) });

@@ -69,13 +69,16 @@ mod tests {
     #[test]
     fn an_epoch_that_goes_back_is_detected() {
         let seen = |epoch| {
-            let (key, state) = (Guid([1; 16]), LeaseState::RH);
+            let key = Guid([1; 16]);
+            let state = LeaseState::RH;
             client(1, ClientEvent::LeaseSeen { key, state, epoch })
         };
         assert!(judge(&mut Epochs::default(), &[(1, seen(2)), (2, seen(3))]).is_ok());
         assert!(judge(&mut Epochs::default(), &[(1, seen(3)), (2, seen(2))]).is_err());
         let broken = |epoch| {
-            let (key, from, to) = (Guid([1; 16]), LeaseState::RH, LeaseState::NONE);
+            let key = Guid([1; 16]);
+            let from = LeaseState::RH;
+            let to = LeaseState::NONE;
             client(1, ClientEvent::BreakReceived { key, from, to, epoch })
         };
         let events = [(1, seen(2)), (2, broken(3)), (3, seen(2)), (4, broken(3)), (5, seen(3))];

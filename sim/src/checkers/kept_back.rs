@@ -117,7 +117,9 @@ mod tests {
             other => panic!("{other:?}"),
         };
         let read = |invoked| {
-            let (handle, block, stamp) = (HandleId(9), block.clone(), crate::event::Stamp(0));
+            let handle = HandleId(9);
+            let block = block.clone();
+            let stamp = crate::event::Stamp(0);
             let invoked = ms(invoked);
             let cached = false;
             client(2, ClientEvent::ReadReturned { handle, block, stamp, invoked, cached })

@@ -27,7 +27,8 @@ pub struct KeptLogs {
 
 impl Said {
     fn opened(&mut self, voted_in: Option<u64>, last: Option<u64>) {
-        let (vote, entry) = (self.voted_in, self.last);
+        let vote = self.voted_in;
+        let entry = self.last;
         self.dropped = None;
         if vote > voted_in {
             let what = format!("its vote in term {vote:?} and found one in {voted_in:?}");
@@ -99,7 +100,11 @@ mod tests {
     }
 
     fn takes_part() -> Event {
-        let (node, index, term, content, state) = (NODE, 9, 1, 1, 1);
+        let node = NODE;
+        let index = 9;
+        let term = 1;
+        let content = 1;
+        let state = 1;
         Event::EntryApplied { node, index, term, content, state, broken: None }
     }
 

@@ -61,7 +61,8 @@ mod tests {
 
     fn listed(paths: &[&str], invoked: u64) -> Event {
         let paths: BTreeSet<String> = paths.iter().map(|path| (*path).to_owned()).collect();
-        let (dir, invoked) = ("d\\".to_owned(), ms(invoked));
+        let dir = "d\\".to_owned();
+        let invoked = ms(invoked);
         client(2, ClientEvent::Listed { dir, paths, invoked, cached: false })
     }
 

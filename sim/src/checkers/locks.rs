@@ -131,7 +131,8 @@ mod tests {
     use super::*;
 
     fn locked(number: u8, handle: u64, invoked: u64) -> Event {
-        let (handle, invoked) = (HandleId(handle), ms(invoked));
+        let handle = HandleId(handle);
+        let invoked = ms(invoked);
         client(number, ClientEvent::Locked { handle, block: block(0), invoked })
     }
 

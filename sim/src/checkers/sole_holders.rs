@@ -69,7 +69,9 @@ mod tests {
     use super::*;
 
     fn alone(handle: u64, invoked: u64) -> Event {
-        let (handle, file, invoked) = (HandleId(handle), "f".to_owned(), ms(invoked));
+        let handle = HandleId(handle);
+        let file = "f".to_owned();
+        let invoked = ms(invoked);
         client(handle.0 as u8, ClientEvent::OpenedAlone { handle, file, invoked })
     }
 

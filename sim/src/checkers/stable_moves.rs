@@ -70,7 +70,8 @@ mod tests {
         let applied = |node, op| Event::Applied { number: 1, by: by(node, 1, 7, 1), op, ok: true };
         let verdict = |stable, synced_by| {
             let write = StorageOp::Write { file: file(1), offset: 0, length: 512, stable };
-            let (by, op) = (by(2, 1, 7, 2), StorageOp::Look);
+            let by = by(2, 1, 7, 2);
+            let op = StorageOp::Look;
             let used = Event::Submitted { number: 3, by, op, lease_held: true, excused: false };
             let sync = applied(synced_by, StorageOp::Sync { file: file(1) });
             judge(&mut StableMoves::default(), &[(1, applied(1, write)), (2, sync), (3, used)])

@@ -414,7 +414,8 @@ impl Inner {
         leases.put_off(key);
         let most = if leases.is_slow() { BUSY_MILLIS } else { LATE_MILLIS };
         drop(leases);
-        let (to, epoch) = (notification.new_lease_state, notification.new_epoch);
+        let to = notification.new_lease_state;
+        let epoch = notification.new_epoch;
         self.recorder.client(self.client, ClientEvent::BreakPutOff { key, to, epoch });
         // A number that differs between breaks, but not between two runs of a plan.
         let number = u64::from(notification.new_epoch) * 7 + self.state.lock().next_id * 13;
@@ -444,7 +445,8 @@ impl Inner {
         if !notification.flags.contains(LeaseBreakFlags::ACK_REQUIRED) {
             return;
         }
-        let (key, epoch) = (notification.lease_key, notification.new_epoch);
+        let key = notification.lease_key;
+        let epoch = notification.new_epoch;
         self.recorder.client(self.client, ClientEvent::Acknowledging { key, to: state, epoch });
         let acknowledgement = OplockBreakAcknowledgment::Lease(LeaseBreak {
             flags: 0,

@@ -60,8 +60,10 @@ impl Client {
         self.flush(id).await;
         self.at("writing");
         let Some(handle) = self.handles.get(&id) else { return false };
-        let (block, lease) = (handle.block(index), handle.lease);
-        let (op, stamp) = (self.around.op_number(), self.around.stamp());
+        let block = handle.block(index);
+        let lease = handle.lease;
+        let op = self.around.op_number();
+        let stamp = self.around.stamp();
         self.tell(ClientEvent::WriteInvoked { op, handle: id, block, stamp });
         if let Some(key) = lease {
             self.leases.lock().drop_block(key, index);
@@ -226,7 +228,8 @@ impl Client {
         self.flush(id).await;
         self.at("locking");
         let Some(handle) = self.handles.get_mut(&id) else { return };
-        let (block, bucket) = (handle.block(index), 1 + index);
+        let block = handle.block(index);
+        let bucket = 1 + index;
         let number = handle.next_lock_number(bucket);
         if act == LockAct::Unlock {
             handle.locks.remove(&index);

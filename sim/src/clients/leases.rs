@@ -158,7 +158,8 @@ impl Leases {
         let Some(lease) = self.leases.get_mut(&context.lease_key) else { return };
         lease.asked_for = None;
         let epoch = context.v2.map_or(0, |v2| v2.epoch);
-        let (key, state) = (context.lease_key, context.lease_state);
+        let key = context.lease_key;
+        let state = context.lease_state;
         tell(ClientEvent::LeaseSeen { key, state, epoch });
         if linux {
             return lease.granted_to_linux(context.flags, state, epoch);

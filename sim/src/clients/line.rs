@@ -54,11 +54,13 @@ impl Line {
         request: impl Into<Request>,
         pending: Duration,
     ) -> Result<(NtStatus, Response), NoAnswer> {
-        let (request, begun) = (request.into(), Instant::now());
+        let request = request.into();
+        let begun = Instant::now();
         let patience = Patience { answer: SOON, pending, cancel: true };
         let answer = self.connection.ask(&request, self.envelope, patience).await;
         if answer.is_err() && !self.is_closed() {
-            let (opcode, waited) = (request.opcode(), begun.elapsed());
+            let opcode = request.opcode();
+            let waited = begun.elapsed();
             let what =
                 format!("{opcode:?} is not answered for {waited:?} although all nodes are well");
             self.connection.tell(ClientEvent::BadAnswer { what });

@@ -91,7 +91,8 @@ impl Client {
 
     /// Shows the directory for names until the faults are over.
     pub(super) async fn show_names(&mut self) {
-        let (dir, mut kept) = (self.names_dir(), None);
+        let dir = self.names_dir();
+        let mut kept = None;
         while !self.around.is_calm() && !self.around.recorder.is_over() {
             self.list(&dir, &mut kept).await;
             self.show(&dir, &mut kept, SHOWS).await;

@@ -35,7 +35,8 @@ impl Client {
     /// Changes names until the faults are over.
     pub(super) async fn keep_names(&mut self) {
         let dir = self.names_dir();
-        let (mut names, mut kept) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut kept = None;
         while !self.around.is_calm() && !self.around.recorder.is_over() {
             match self.later.below(10) {
                 0..4 => self.list(&dir, &mut kept).await,
@@ -190,7 +191,8 @@ impl Client {
         class: FileInformationClass,
     ) -> Option<bool> {
         self.at("renaming");
-        let (begun, mut sent_before) = (Instant::now(), false);
+        let begun = Instant::now();
+        let mut sent_before = false;
         while let Some(file_id) = self.file_id(id).await {
             let name = FileRenameInformation { name: to.to_owned(), ..Default::default() };
             let request = set_info(file_id, class, name.to_bytes());

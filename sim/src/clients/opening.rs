@@ -48,7 +48,8 @@ impl Client {
     pub(super) async fn open_again(&mut self, id: HandleId) -> Option<HandleId> {
         self.at("opening again");
         let handle = self.handles.get(&id)?;
-        let (file, lease) = (handle.file.clone(), handle.lease?);
+        let file = handle.file.clone();
+        let lease = handle.lease?;
         let create_guid = guid(&mut self.later);
         let id = self.around.handle_id();
         let handle = self.handle(id, file, How::default(), (create_guid, Some(lease)));
@@ -82,7 +83,9 @@ impl Client {
     }
 
     async fn carry_out(&mut self, handle: Handle, lease: LeaseState) -> Option<HandleId> {
-        let (id, file, exclusive) = (handle.id, handle.file.clone(), handle.how.exclusive);
+        let id = handle.id;
+        let file = handle.file.clone();
+        let exclusive = handle.how.exclusive;
         if handle.lease.is_some() {
             // Whether a lease is broken for this open is unknown here. It is enough that this is possible.
             self.around.draw_crowd(self.around.volume_of(self.id), &file);
@@ -230,7 +233,9 @@ impl Client {
         handle.promised =
             promise.is_some_and(|promise| promise.flags.contains(DurableHandleFlags::PERSISTENT));
         let timeout = promise.map(|promise| Duration::from_millis(u64::from(promise.timeout)));
-        let (file, how, invoked) = (handle.file.clone(), handle.how, handle.begun);
+        let file = handle.file.clone();
+        let how = handle.how;
+        let invoked = handle.begun;
         // An application's open may be closed earlier, when the application moves.
         let timeout = timeout.filter(|_| handle.promised && how.application.is_none());
         let lease = handle.lease;

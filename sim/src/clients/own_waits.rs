@@ -88,7 +88,8 @@ async fn lock_in_turn(
     first: FileId,
     second: FileId,
 ) -> Result<Result<(), String>, NoAnswer> {
-    let (lock, unlock) = (LockFlags::EXCLUSIVE_LOCK, LockFlags::UNLOCK);
+    let lock = LockFlags::EXCLUSIVE_LOCK;
+    let unlock = LockFlags::UNLOCK;
     let held = line.lock(first, lock, SOON).await?;
     let cancelled = line.lock(second, lock, Duration::from_millis(80)).await?;
     let release = async {

@@ -59,7 +59,8 @@ impl Client {
 
     /// All names that the client gets. None if the listing does not come to its end.
     async fn list_in_parts(&mut self, id: HandleId) -> Option<BTreeSet<String>> {
-        let (mut names, mut losses) = (BTreeSet::new(), 0);
+        let mut names = BTreeSet::new();
+        let mut losses = 0;
         let mut flags = QueryDirectoryFlags::RESTART_SCANS;
         loop {
             let request = QueryDirectoryRequest {

@@ -57,7 +57,8 @@ impl Client {
     /// Uses random names until the faults are over.
     pub(super) async fn quarrel(&mut self) {
         let dir = format!("quarrels-{}", self.around.volume_of(self.id).0);
-        let (mut held, mut left) = (Vec::<Held>::new(), Vec::new());
+        let mut held = Vec::<Held>::new();
+        let mut left = Vec::new();
         while !self.around.is_calm() && !self.around.recorder.is_over() {
             self.ensure_link().await;
             self.at("quarrelling");

@@ -21,7 +21,8 @@ impl Client {
                 let lease = open.lease.map(|key| (key, LeaseState::RH, 1));
                 let asked = self.ask(reconnect(&open, lease), false, self.patience()).await;
                 if let Ok((NtStatus::SUCCESS, Response::Create(_))) = asked {
-                    let (id, file) = (OpenId(open.file_id.persistent), open.file);
+                    let id = OpenId(open.file_id.persistent);
+                    let file = open.file;
                     self.tell(ClientEvent::Stolen { open: id, file });
                 }
             }

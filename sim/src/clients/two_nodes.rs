@@ -127,7 +127,8 @@ async fn outwait_a_lease(
         open_in_time(other, &name).await.map(|opened| (opened, begun.elapsed()))
     };
     let (here, there) = tokio::join!(open_in_time(line, &name), visit);
-    let (here, (there, waited)) = (here?, there?);
+    let here = here?;
+    let (there, waited) = there?;
     line.close(holder).await?;
     if let Some(open) = here {
         line.close(open).await?;

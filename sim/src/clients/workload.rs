@@ -130,7 +130,8 @@ impl Client {
     /// The next blocks in a row, from `first` on. After the last block the first one follows.
     fn blocks_from(&mut self, first: u32) -> impl Iterator<Item = u32> + use<> {
         let workload = &self.around.plan.workload;
-        let (count, blocks) = (workload.in_a_row, workload.blocks);
+        let count = workload.in_a_row;
+        let blocks = workload.blocks;
         let count = if count > 1 { 1 + self.later.below(u64::from(count)) as u32 } else { 1 };
         (first..first + count).map(move |block| block % blocks)
     }

@@ -36,7 +36,8 @@ impl Client {
             return false;
         }
         let block = handle.block(index);
-        let (op, stamp) = (self.around.op_number(), self.around.stamp());
+        let op = self.around.op_number();
+        let stamp = self.around.stamp();
         let kept = Kept { handle: id, file_id, block: block.clone(), op, stamp, sent: false };
         let is_kept = self.leases.lock().keep_back(key, kept);
         if is_kept {
@@ -103,7 +104,9 @@ impl Connection {
 
     /// Writes a block. Returns it if the outcome is unknown.
     async fn write_kept(&self, mut kept: Kept) -> Option<Kept> {
-        let (op, handle, stamp) = (kept.op, kept.handle, kept.stamp);
+        let op = kept.op;
+        let handle = kept.handle;
+        let stamp = kept.stamp;
         if !kept.sent {
             let block = kept.block.clone();
             self.tell(ClientEvent::WriteInvoked { op, handle, block, stamp });

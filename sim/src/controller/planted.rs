@@ -90,7 +90,8 @@ fn look_for(worker: &Worker, bug: PlantedBug, range: Range) -> Result<Found, Box
     let Some((plan, outcome)) = found else {
         return Ok(Found { text: format!("{}NOT FOUND", start(limit)), seed: None });
     };
-    let (seed, start) = (plan.seed, start(plan.seed - from + 1));
+    let seed = plan.seed;
+    let start = start(plan.seed - from + 1);
     // The plan was made for this bug. Without the bug, it must succeed.
     if !worker.run(&Plan { planted: None, ..plan }, &[]).is_ok() {
         let text = format!("{start}seed {seed} fails without the bug too: a bug of our own");

@@ -44,7 +44,8 @@ fn sum_up(path: &Path) -> Result<u8, Box<dyn Error>> {
 /// Summary of a sweep, in a few lines.
 fn summary(reports: &BTreeMap<u64, Report>) -> String {
     let mut counters = Counters::default();
-    let (mut millis, mut cpu_millis) = (0, 0);
+    let mut millis = 0;
+    let mut cpu_millis = 0;
     let mut failed: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for (seed, report) in reports {
         counters.merge(&report.counters);

@@ -157,7 +157,8 @@ fn each_seed(
     let (ran_tx, ran_rx) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            let (next, ran_tx) = (&next, ran_tx.clone());
+            let next = &next;
+            let ran_tx = ran_tx.clone();
             scope.spawn(move || {
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed) as usize;
@@ -193,7 +194,8 @@ impl Sum {
     }
 
     fn add(&mut self, plans: &Plans, ran: &Ran) {
-        let (seed, outcome) = (ran.plan.seed, &ran.outcome);
+        let seed = ran.plan.seed;
+        let outcome = &ran.outcome;
         self.add_report(&outcome.report);
         if !outcome.is_ok() {
             self.failed += 1;

@@ -39,7 +39,8 @@ pub struct Diagnosis {
 
 impl Diagnosis {
     pub fn new(plan: Plan) -> Diagnosis {
-        let (told, sights) = (Vec::new(), Vec::new());
+        let told = Vec::new();
+        let sights = Vec::new();
         Diagnosis { plan, teller: Narrator::default(), told, sights, broken: false }
     }
 
@@ -93,7 +94,9 @@ impl Diagnosis {
             let kept = if subject.is_some() { LINES_MAX / 4 } else { 0 };
             lines.drain(kept..kept + left_out);
         }
-        let (plan, sights, report) = (self.plan, self.sights, report.clone());
+        let plan = self.plan;
+        let sights = self.sights;
+        let report = report.clone();
         Story { plan, report, end, lines, left_out, faults, sights }
     }
 }

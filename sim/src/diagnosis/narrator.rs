@@ -208,7 +208,8 @@ impl Narrator {
                 on_file(file, format!("has {file} open: {open}, {promise}"))
             }
             ClientEvent::Confirmed { handle, sent } => {
-                let (file, sent) = (file(handle), sent.as_secs_f64());
+                let file = file(handle);
+                let sent = sent.as_secs_f64();
                 let what = format!("is answered on {file}, which it asked for at {sent:.3} s");
                 Narration { is_detail: true, ..on_file(&file, what) }
             }
@@ -222,7 +223,8 @@ impl Narrator {
                 on_file(&file, format!("had asked for {file} more than once"))
             }
             ClientEvent::Lost { handle, confirmed, answer } => {
-                let (file, heard) = (file(handle), confirmed.as_secs_f64());
+                let file = file(handle);
+                let heard = confirmed.as_secs_f64();
                 let what =
                     format!("hears {answer}: {file} is not open any more; it was at {heard:.3} s");
                 on_file(&file, what)
@@ -272,7 +274,8 @@ impl Narrator {
             }
             ClientEvent::BreakReceived { key, from, to, epoch } => {
                 let file = self.leases.get(key).cloned().unwrap_or_default();
-                let (from, to) = (letters(*from), letters(*to));
+                let from = letters(*from);
+                let to = letters(*to);
                 let what = format!(
                     "may cache only {to} of {file} from now on, not {from} (epoch {epoch})"
                 );

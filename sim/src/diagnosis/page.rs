@@ -27,7 +27,8 @@ pub fn escaped(text: &str) -> String {
 impl Story {
     /// The diagnosis as an HTML page.
     pub fn to_html(&self) -> String {
-        let (headline, circumstances) = (escaped(&self.headline()), escaped(&self.circumstances()));
+        let headline = escaped(&self.headline());
+        let circumstances = escaped(&self.circumstances());
         let (title, details) = headline.split_once(": ").unwrap_or((&headline, ""));
         let mut page = format!(
             r#"<!doctype html>
@@ -56,7 +57,8 @@ impl Story {
         page += &legend();
         page += "<h2>What happened</h2>\n<table>\n";
         for line in &self.lines {
-            let (at, what) = (line.at.as_secs_f64(), escaped(&line.what));
+            let at = line.at.as_secs_f64();
+            let what = escaped(&line.what);
             // Writing to a string cannot fail.
             let _ = writeln!(page, "<tr><td>{at:.3} s<td>{}<td>{what}", line.who);
         }

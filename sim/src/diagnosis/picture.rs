@@ -31,9 +31,12 @@ impl Frame {
 
     /// Draws a part of a lane, with a text that is shown under the mouse pointer.
     fn block<T>(&self, svg: &mut String, row: usize, span: &Span<T>, class: &str, title: &str) {
-        let (x, end) = (self.x(span.from), self.x(span.to));
-        let (y, width) = (TOP + STEP * row as f64, (end - x).max(0.5));
-        let (from, to) = (span.from.as_secs_f64(), span.to.as_secs_f64());
+        let x = self.x(span.from);
+        let end = self.x(span.to);
+        let y = TOP + STEP * row as f64;
+        let width = (end - x).max(0.5);
+        let from = span.from.as_secs_f64();
+        let to = span.to.as_secs_f64();
         // Writing to a string cannot fail, here and below.
         let _ = writeln!(
             svg,
@@ -121,7 +124,8 @@ impl Story {
             (node.leads && node.standing != NodeCondition::Down).then_some(())
         });
         for span in leads {
-            let (x, end) = (frame.x(span.from), frame.x(span.to));
+            let x = frame.x(span.from);
+            let end = frame.x(span.to);
             let y = TOP + STEP * (1 + node) as f64 + LANE;
             let _ = writeln!(
                 svg,
@@ -138,7 +142,8 @@ impl Story {
         for span in links {
             let node = span.what;
             frame.block(svg, row, &span, &format!("link n{node}"), &format!("at node {node}"));
-            let (x, end) = (frame.x(span.from), frame.x(span.to));
+            let x = frame.x(span.from);
+            let end = frame.x(span.to);
             if end - x > 16.0 {
                 let y = TOP + STEP * row as f64 + LANE * 0.7;
                 let _ = writeln!(
@@ -154,7 +159,8 @@ impl Story {
     fn draw_marks(&self, frame: &Frame, svg: &mut String, bottom: f64) {
         let is_shown = |at: At| frame.from <= at && at <= frame.to;
         for (at, what) in self.faults.iter().filter(|(at, _)| is_shown(*at)) {
-            let (x, y) = (frame.x(*at), TOP + 4.0);
+            let x = frame.x(*at);
+            let y = TOP + 4.0;
             let _ = writeln!(
                 svg,
                 r#"<path class="fault" d="M{x:.1} {:.1}l-5 -10h10z"><title>{:.3} s: {}</title></path>"#,

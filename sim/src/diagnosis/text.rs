@@ -13,7 +13,8 @@ impl Story {
         for (place, line) in self.lines.iter().enumerate() {
             let broken = place == last && line.at == self.end && !self.report.violation.is_empty();
             let mark = if broken { '!' } else { ' ' };
-            let (at, who) = (line.at.as_secs_f64(), line.who.to_string());
+            let at = line.at.as_secs_f64();
+            let who = line.who.to_string();
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{mark}{at:>9.3} s  {who:<9}  {}", line.what);
         }

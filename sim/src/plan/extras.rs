@@ -174,7 +174,8 @@ impl Plan {
                 if self.extras.write_back && self.extras.restless {
                     // Only the sole user of a file may write to its cache alone, until another client comes.
                     let workload = &mut self.workload;
-                    (workload.files, workload.close) = (workload.files + 3, workload.close + 10);
+                    workload.files = workload.files + 3;
+                    workload.close = workload.close + 10;
                     workload.lease_percent = workload.lease_percent.max(90);
                     workload.write_lease_percent = workload.write_lease_percent.max(80);
                 }
@@ -313,7 +314,8 @@ impl Plan {
         let has_some = random.percent(20) && self.fencing != Fencing::Time && !self.extras.guests;
         let times = if has_some { 1 + random.below(4) } else { 0 };
         self.scattered(random, times, |random| {
-            let (node, lasts) = (self.some_node(random), millis(random, 200, 8_000));
+            let node = self.some_node(random);
+            let lasts = millis(random, 200, 8_000);
             Fault::Pause { node, lasts }
         })
     }
@@ -332,13 +334,15 @@ impl Plan {
         let times = if random.percent(35) { 1 + random.below(5) } else { 0 };
         faults.extend(self.scattered(random, times, |random| {
             let most = [20, 200, 1_500][random.below(3) as usize];
-            let (node, by) = (self.some_node(random), millis(random, 1, most));
+            let node = self.some_node(random);
+            let by = millis(random, 1, most);
             Fault::AppliesLate { node, by, lasts: millis(random, 500, 5_000) }
         }));
         let times = if random.percent(35) { 1 + random.below(5) } else { 0 };
         faults.extend(self.scattered(random, times, |random| {
             let most = [5, 50, 400][random.below(3) as usize];
-            let (node, by) = (self.some_node(random), millis(random, 1, most));
+            let node = self.some_node(random);
+            let by = millis(random, 1, most);
             let one_in = 1 + random.below(8) as u32;
             Fault::SlowTasks { node, one_in, by, lasts: millis(random, 500, 5_000) }
         }));
@@ -362,7 +366,8 @@ impl Plan {
                 _ => Effect::PowerLoss,
             };
             let most = [50, 800, 5_000][random.below(3) as usize];
-            let (lasts, cut_clients) = (millis(random, 1, most), random.percent(50));
+            let lasts = millis(random, 1, most);
+            let cut_clients = random.percent(50);
             let modulus = modulus as u32;
             Fault::AfterReply(ReplyFault { remainder, modulus, skip, effect, lasts, cut_clients })
         })
@@ -376,7 +381,8 @@ impl Plan {
         let times = if random.percent(percent) { 1 + random.below(4) } else { 0 };
         let mut faults = self.scattered(random, times, |random| {
             let kind = [SYNCS_NEW_FILE, SYNCS_NAMES][random.below(2) as usize];
-            let (skip, lasts) = (random.below(8) as u32, millis(random, 20, 800));
+            let skip = random.below(8) as u32;
+            let lasts = millis(random, 20, 800);
             after(&format!("{kind:?}"), skip, Effect::PowerLoss, lasts)
         });
         faults.extend(self.scattered(random, times, |random| Fault::PowerCutAtRemoval {
@@ -392,7 +398,8 @@ impl Plan {
     pub(super) fn wait_after_breaks(&mut self) {
         let random = &mut SimRandom::new(self.seed ^ 0x00b4_ea57);
         let faults = self.scattered(random, 6, |random| {
-            let (skip, lasts) = (random.below(3) as u32, millis(random, 1_000, 6_000));
+            let skip = random.below(3) as u32;
+            let lasts = millis(random, 1_000, 6_000);
             after("BreakSent", skip, Effect::Delay, lasts)
         });
         self.faults.extend(faults);
@@ -407,7 +414,8 @@ impl Plan {
             let modulus = [4, 8, 16][random.below(3) as usize];
             let remainder = random.below(modulus) as u32;
             let most = [20, 100, 300][random.below(3) as usize];
-            let (by, lasts) = (millis(random, 2, most), millis(random, 1_000, 6_000));
+            let by = millis(random, 2, most);
+            let lasts = millis(random, 1_000, 6_000);
             Fault::SlowKinds { remainder, modulus: modulus as u32, by, lasts }
         })
     }
@@ -436,7 +444,8 @@ impl Plan {
     fn draw_silences(&self) -> Vec<(Duration, Fault)> {
         let random = &mut SimRandom::new(self.seed ^ 0x511e_9ce5);
         let mut faults = Vec::new();
-        let (first, lasts) = (Duration::from_millis(2_500), millis(random, 10_200, 13_000));
+        let first = Duration::from_millis(2_500);
+        let lasts = millis(random, 10_200, 13_000);
         if let Some(span) = self.faulty.checked_sub(first + lasts)
             && random.percent(12)
         {
@@ -471,7 +480,8 @@ impl Plan {
         let times = 2 + random.below(6);
         let late = self.scattered(random, times, |random| {
             let most = [20, 100, 600][random.below(3) as usize];
-            let (node, by) = (self.some_node(random), millis(random, 1, most));
+            let node = self.some_node(random);
+            let by = millis(random, 1, most);
             Fault::AppliesLate { node, by, lasts: millis(random, 1_000, 10_000) }
         });
         self.faults.extend(late);
@@ -512,7 +522,8 @@ impl Plan {
         let mut at = Duration::from_millis(2_000 + random.below(500));
         while at + Duration::from_secs(2) < self.faulty {
             let lasts = millis(random, 1_800, 3_500);
-            let (node, with_clients) = (self.some_node(random), random.percent(75));
+            let node = self.some_node(random);
+            let with_clients = random.percent(75);
             let one_way = random.percent(20);
             self.faults.push((
                 at,
@@ -529,8 +540,12 @@ impl Plan {
         // A client of such a node waits as soon as it needs the log. So it does little but read and write what no other
         // client caches.
         let workload = &mut self.workload;
-        (workload.lock, workload.create, workload.close, workload.wander) = (0, 0, 0, 0);
-        (workload.lease_percent, workload.think) = (5, millis(random, 1, 12));
+        workload.lock = 0;
+        workload.create = 0;
+        workload.close = 0;
+        workload.wander = 0;
+        workload.lease_percent = 5;
+        workload.think = millis(random, 1, 12);
         self.lose_nodes_in_other_ways();
         true
     }
@@ -546,7 +561,8 @@ impl Plan {
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         let mut at = Duration::from_millis(2_000 + random.below(500));
         while at + Duration::from_secs(2) < self.faulty {
-            let (skip, lasts) = (random.below(4) as u32, millis(random, 3_000, 5_000));
+            let skip = random.below(4) as u32;
+            let lasts = millis(random, 3_000, 5_000);
             let cut_clients = random.percent(50);
             let freeze = GapFreeze { gap: Gap::GateToStorage, skip, lasts, cut_clients };
             self.faults.push((at, Fault::FreezeAtGap(freeze)));
@@ -564,7 +580,8 @@ impl Plan {
         if !random.percent(2) || self.has_updates() {
             return;
         }
-        let (node, after) = (1 + random.below(self.nodes), millis(random, 1_500, 4_000));
+        let node = 1 + random.below(self.nodes);
+        let after = millis(random, 1_500, 4_000);
         let first = Duration::from_millis(2_500);
         let span = self.faulty.saturating_sub(first + after + Duration::from_secs(1)).as_millis();
         let at = first + Duration::from_millis(random.below(1 + span as u64));

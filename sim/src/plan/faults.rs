@@ -464,8 +464,12 @@ impl Style {
             }
             // A leader that was frozen for long during its work finds responses to earlier requests.
             PlantedBug::OldAnswersForNew => {
-                (self.part_nodes, self.isolate, self.crash, self.restart_leader) = (0, 0, 0, 0);
-                (self.power_cut, self.power_cut_at_answer) = (0, 0);
+                self.part_nodes = 0;
+                self.isolate = 0;
+                self.crash = 0;
+                self.restart_leader = 0;
+                self.power_cut = 0;
+                self.power_cut_at_answer = 0;
                 self.gaps = 10;
                 self.gap_choice = vec![Gap::Queued];
                 self.every = Duration::from_millis(3_000);

@@ -65,7 +65,8 @@ impl Plan {
         self.extras.impatient = true;
         let workload = &mut self.workload;
         workload.lock = 40 + random.below(60) as u32;
-        (workload.files, workload.blocks) = (1, 1 + random.below(2) as u32);
+        workload.files = 1;
+        workload.blocks = 1 + random.below(2) as u32;
         workload.think = millis(random, 1, 12);
         // Commands whose replies are lost are submitted again. By then, the lock may be free.
         self.faults.push((BEGINS, Fault::LosesReplies { one_in: 2, lasts: self.faulty }));
@@ -74,7 +75,8 @@ impl Plan {
     /// Clients leave a node without a word as soon as they have logged on, and come to nodes that do not know of that
     /// yet.
     fn hurry_about(&mut self, random: &mut SimRandom) {
-        (self.extras.restless, self.extras.half_open) = (true, true);
+        self.extras.restless = true;
+        self.extras.half_open = true;
         self.workload.wander = 10 + random.below(20) as u32;
         self.workload.think = millis(random, 1, 12);
     }
@@ -94,9 +96,13 @@ impl Plan {
         self.extras.write_back |= !is_hasty;
         // Only the sole user of a file gets a lease with WRITE.
         let workload = &mut self.workload;
-        (workload.lease_percent, workload.write_lease_percent) = (100, 90);
-        (workload.files, workload.think) = (3 + random.below(3) as u32, millis(random, 1, 6));
-        (workload.open, workload.write, workload.close) = (40, 50, 40);
+        workload.lease_percent = 100;
+        workload.write_lease_percent = 90;
+        workload.files = 3 + random.below(3) as u32;
+        workload.think = millis(random, 1, 6);
+        workload.open = 40;
+        workload.write = 50;
+        workload.close = 40;
     }
 
     /// Clients show a directory while others change names there. The steps of such a change take long, or clients are
@@ -142,7 +148,8 @@ impl Plan {
         self.need(&[Role::Names, Role::Names, Role::Names, Role::Watches, Role::Watches]);
         self.extras.new_names = true;
         self.extras.short_segments = true;
-        (self.snapshot_every, self.snapshot_keep) = (50, 0);
+        self.snapshot_every = 50;
+        self.snapshot_keep = 0;
         self.workload.think = millis(random, 1, 9);
         self.faults.retain(|(_, fault)| matches!(fault, Fault::PartClient { .. }));
         let mut at = Duration::from_millis(2_000 + random.below(500));
@@ -155,7 +162,8 @@ impl Plan {
         }
         let times = 2 + random.below(3);
         let crashes = self.scattered(random, times, |random| {
-            let (node, power) = (self.some_node(random), random.percent(50));
+            let node = self.some_node(random);
+            let power = random.percent(50);
             Fault::Crash { node, power, down: millis(random, 20, 800) }
         });
         self.faults.extend(crashes);
@@ -166,9 +174,14 @@ impl Plan {
     /// loses power.
     fn write_while_cut_off(&mut self, random: &mut SimRandom) {
         let workload = &mut self.workload;
-        (workload.files, workload.blocks) = (1, 1 + random.below(2) as u32);
-        (workload.lease_percent, workload.write_lease_percent) = (50, 20);
-        (workload.open, workload.lock, workload.write, workload.read) = (10, 40, 60, 20);
+        workload.files = 1;
+        workload.blocks = 1 + random.below(2) as u32;
+        workload.lease_percent = 50;
+        workload.write_lease_percent = 20;
+        workload.open = 10;
+        workload.lock = 40;
+        workload.write = 60;
+        workload.read = 20;
         workload.think = millis(random, 1, 9);
         self.fence_takes = millis(random, 2_500, 4_000);
         self.faults.clear();
@@ -193,10 +206,18 @@ impl Plan {
         self.need(&[Role::Reads; 3]);
         self.extras.crowds = false;
         let workload = &mut self.workload;
-        (workload.files, workload.blocks, workload.in_a_row) = (1, 1, 1);
-        (workload.lease_percent, workload.write_lease_percent) = (100, 0);
-        (workload.open, workload.close, workload.create, workload.wander) = (1, 0, 0, 2);
-        (workload.write, workload.read, workload.lock) = (20, 0, 0);
+        workload.files = 1;
+        workload.blocks = 1;
+        workload.in_a_row = 1;
+        workload.lease_percent = 100;
+        workload.write_lease_percent = 0;
+        workload.open = 1;
+        workload.close = 0;
+        workload.create = 0;
+        workload.wander = 2;
+        workload.write = 20;
+        workload.read = 0;
+        workload.lock = 0;
         workload.think = every * 2 * u32::from(self.clients);
     }
 
@@ -207,7 +228,8 @@ impl Plan {
         self.faults.clear();
         let mut at = BEGINS + millis(random, 0, 500);
         while at + Duration::from_secs(2) < self.faulty {
-            let (node, lasts) = (self.some_node(random), millis(random, 1_000, 1_600));
+            let node = self.some_node(random);
+            let lasts = millis(random, 1_000, 1_600);
             self.faults
                 .push((at, Fault::Isolate { node, with_clients: true, one_way: false, lasts }));
             at += lasts + millis(random, 800, 1_400);

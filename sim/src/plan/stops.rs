@@ -22,7 +22,8 @@ impl Plan {
         }
         let mut at = Duration::from_millis(2_000 + random.below(1_500));
         while at + Duration::from_secs(2) < self.faulty {
-            let (node, down) = (self.some_node(random), millis(random, 20, 1_500));
+            let node = self.some_node(random);
+            let down = millis(random, 20, 1_500);
             self.faults.push((at, Fault::Stop { node, down }));
             at += millis(random, 1_500, 5_000);
         }

@@ -79,7 +79,8 @@ struct Run {
 
 fn surroundings(world: &Arc<World>, at_answer: &Arc<AtAnswer>) -> Arc<Surroundings> {
     let cutting = |names: bool| {
-        let (weak, at_answer) = (Arc::downgrade(world), at_answer.clone());
+        let weak = Arc::downgrade(world);
+        let at_answer = at_answer.clone();
         Box::new(move || {
             if let Some(down) = at_answer.heard(names)
                 && let Some(world) = weak.upgrade()
@@ -88,7 +89,8 @@ fn surroundings(world: &Arc<World>, at_answer: &Arc<AtAnswer>) -> Arc<Surroundin
             }
         })
     };
-    let (plan, recorder) = (world.plan.clone(), world.recorder.clone());
+    let plan = world.plan.clone();
+    let recorder = world.recorder.clone();
     Arc::new(Surroundings::new(plan, recorder, cutting(false), cutting(true)))
 }
 
@@ -106,7 +108,8 @@ fn start_clients(
             .name(format!("client{number}"))
             .ip(client_ip(number))
             .build();
-        let (client, step) = (ClientId(number), Arc::<Mutex<String>>::default());
+        let client = ClientId(number);
+        let step = Arc::<Mutex<String>>::default();
         let ended = match world.plan.histories {
             true => sim.spawn(histories::play(
                 client,

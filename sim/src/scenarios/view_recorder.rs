@@ -13,9 +13,11 @@ use crate::world::{Machine, World};
 /// Lets the recorder read the state of the world at each event, if there is a diagnosis.
 pub fn keep(world: &Arc<World>, around: &Arc<Surroundings>) {
     // The world and the surroundings own the recorder. Weak references prevent a cycle.
-    let (weak_world, weak_around) = (Arc::downgrade(world), Arc::downgrade(around));
+    let weak_world = Arc::downgrade(world);
+    let weak_around = Arc::downgrade(around);
     world.recorder.record_views(move || {
-        let (world, around) = (weak_world.upgrade()?, weak_around.upgrade()?);
+        let world = weak_world.upgrade()?;
+        let around = weak_around.upgrade()?;
         let nodes = world.machines.iter().map(|machine| look_at(&world, machine)).collect();
         Some(WorldView { nodes, clients: around.whereabouts.lock().clone() })
     });
@@ -24,7 +26,8 @@ pub fn keep(world: &Arc<World>, around: &Arc<Surroundings>) {
 fn look_at(world: &World, machine: &Machine) -> NodeView {
     let life = machine.life();
     let is_apart = |other: &Machine| {
-        let (here, there) = (machine.id(), other.id());
+        let here = machine.id();
+        let there = other.id();
         world.network.is_cut(here, there) || world.network.is_cut(there, here)
     };
     let standing = if !machine.is_up() {

@@ -140,7 +140,8 @@ pub fn install(world: &Arc<World>) {
             return Some(stop);
         }
         let Moment::Gap(gap) = moment else { return None };
-        let (number, now) = (world.here()?.number, world.recorder.now());
+        let number = world.here()?.number;
+        let now = world.recorder.now();
         let weak = Arc::downgrade(&world);
         if let Some(freeze) = world.freezer.pass(number, gap, now) {
             freeze_here(&world, number, now, freeze);

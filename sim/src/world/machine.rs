@@ -280,7 +280,8 @@ impl Machine {
     /// it.
     pub fn heard_when_cut_off(&self) -> Option<NodeLife> {
         let state = self.state.lock();
-        let (present, (cut_off, at)) = (state.life.as_ref()?, state.cut_off?);
+        let present = state.life.as_ref()?;
+        let (cut_off, at) = state.cut_off?;
         let heard = present.life == cut_off && present.lease.deadline() > at + NODE_LEASE;
         heard.then_some(cut_off)
     }

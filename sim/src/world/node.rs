@@ -53,7 +53,8 @@ pub async fn make_folder(world: &World, number: u64, joins: bool) {
     };
     let (log_disk, kv_disk) = world.machine(number).boot_disks();
     let kv = DiskStore::open(kv_disk).await.expect("a new disk opens");
-    let (kv, node) = (Arc::new(kv), NodeId(number));
+    let kv = Arc::new(kv);
+    let node = NodeId(number);
     let made = match joins {
         true => Folder::prepare(kv, log_disk, node, &founding).await,
         false => Folder::create(kv, log_disk, node, &founding).await,
@@ -102,7 +103,8 @@ async fn serve(world: &Arc<World>, number: u64, boot: u64) -> Result<String, Err
         (storage.id, Arc::new(storage.volume.clone()))
     };
     let volumes = world.storages.iter().map(volume).collect();
-    let (inner, slowed) = (member.clone(), Arc::downgrade(world));
+    let inner = member.clone();
+    let slowed = Arc::downgrade(world);
     let cluster: Arc<dyn Cluster> = Arc::new(Slowed { inner, world: slowed, node: number });
     let node = Arc::new(Node::new(cluster, volumes, clock.clone(), random, world.plan.descriptors));
     let operations = node.gate.operations();

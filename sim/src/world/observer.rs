@@ -124,7 +124,8 @@ pub fn watch(world: &Arc<World>) {
                 world.tell_of_node(|node| Event::Unreadable { node, index });
             }
             Observed::LogOpened { voted_in, last } => {
-                let (voted_in, last) = (*voted_in, *last);
+                let voted_in = *voted_in;
+                let last = *last;
                 world.tell_of_node(|node| Event::LogOpened { node, voted_in, last });
             }
             Observed::LogDamaged { why } => {
@@ -136,11 +137,13 @@ pub fn watch(world: &Arc<World>) {
                 world.voted();
             }
             Observed::EntriesSaved { term, last } => {
-                let (term, last) = (*term, *last);
+                let term = *term;
+                let last = *last;
                 world.tell_of_node(|node| Event::EntriesSaved { node, term, last });
             }
             Observed::EntriesDropped { first, term } => {
-                let (first, term) = (*first, *term);
+                let first = *first;
+                let term = *term;
                 world.tell_of_node(|node| Event::EntriesDropped { node, first, term });
             }
             Observed::Replied { life } => {
@@ -229,7 +232,8 @@ fn tell_ends(world: &World, seen: &mut Seen, state: &State, index: u64, entry: &
             world.recorder.record(Event::LifeEnded { life, index, may_answer, unproven });
         } else if !ended {
             for volume in cut_off.difference(&before.cut_off) {
-                let (volume, may_answer) = (*volume, answers);
+                let volume = *volume;
+                let may_answer = answers;
                 world.recorder.record(Event::VolumeGivenUp { life, volume, index, may_answer });
             }
         }

@@ -153,7 +153,8 @@ pub fn pass(world: &Arc<World>, moment: &Moment<'_>) -> Option<Stop> {
         let delay = world.reply_faults.delay(reply, 0, world.recorder.now());
         return (!delay.is_zero()).then(|| late(world, delay, number, gap));
     };
-    let (weak, lasts) = (Arc::downgrade(world), fault.lasts);
+    let weak = Arc::downgrade(world);
+    let lasts = fault.lasts;
     Some(match fault.effect {
         Effect::Delay => {
             world

@@ -109,7 +109,8 @@ impl StateDiff {
                 if !goes_on(lease, now) {
                     let persistent = file.is_lease_persistent(id);
                     let how = self.how(id, lease, entry, after);
-                    let (key, epoch) = (id.key, lease.epoch);
+                    let key = id.key;
+                    let epoch = lease.epoch;
                     events.push(Event::BreakEnded { key, epoch, persistent, how });
                 }
             }

@@ -67,7 +67,8 @@ pub fn make(
     let (queued, service) = Queued::new(clock, Arc::new(|_| None));
     let mut random = SimRandom::new(plan.seed ^ 0x5702_a6e0 ^ (id.0 - 1));
     let (least, most) = plan.storage;
-    let (slow_one_in, slow) = (plan.slow_storage_one_in, plan.slow_storage);
+    let slow_one_in = plan.slow_storage_one_in;
+    let slow = plan.slow_storage;
     let mended = Arc::new(AtomicBool::new(false));
     let quick = Arc::clone(&mended);
     let draw = move |_: &Submitted| {
@@ -161,13 +162,15 @@ impl StorageWorld for Watched {
             // A node that has not joined yet has no node lease.
             let lease_held = rights.is_none_or(|(held, _)| held);
             let excused = world.freezer.excuses(node, Gap::GateToStorage, self.recorder.now());
-            let (number, op) = (submitted.number, op(&submitted.operation));
+            let number = submitted.number;
+            let op = op(&submitted.operation);
             self.recorder.record(Event::Submitted { number, by, op, lease_held, excused });
         }
         let answered = self.send(submitted, apply);
         let volume = self.id;
         let recalls = Arc::clone(&self.recalls);
-        let (world, submitted) = (self.world.clone(), submitted.clone());
+        let world = self.world.clone();
+        let submitted = submitted.clone();
         let paths = Arc::clone(&self.paths);
         Box::pin(async move {
             answered.await;
@@ -217,8 +220,9 @@ impl Observer for Effects {
         if !is_judged(submitted) {
             return;
         }
-        let (number, by, op) =
-            (submitted.number, by(self.id, submitted.by), op(&submitted.operation));
+        let number = submitted.number;
+        let by = by(self.id, submitted.by);
+        let op = op(&submitted.operation);
         self.recorder.record(Event::Applied { number, by, op, ok: result.is_ok() });
     }
 

@@ -32,7 +32,8 @@ pub async fn get(place: &Place, from: &str, to: &Path) -> Done {
     while let Some((there, here)) = left.pop() {
         fs::create_dir(&here)?;
         for (name, found) in place.list(&there).await? {
-            let (path, here) = (format!("{there}\\{name}"), here.join(&name));
+let path = format!("{there}\\{name}");
+let here = here.join(&name);
             match found.directory {
                 true => left.push((path, here)),
                 false => fs::write(here, place.read(&path).await?)?,

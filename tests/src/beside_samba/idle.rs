@@ -22,9 +22,11 @@ pub async fn measure(cluster: &Cluster, leader: u64) -> Result<String, String> {
         };
         cluster.nodes().map(of_node).collect::<Result<Vec<_>, String>>()
     };
-    let (before, begun) = (times()?, Instant::now());
+    let before = times()?;
+    let begun = Instant::now();
     sleep(WATCHED).await;
-    let (after, watched) = (times()?, begun.elapsed());
+    let after = times()?;
+    let watched = begun.elapsed();
     let share = |(node, (before, after)): (u64, (&ThreadTimes, &ThreadTimes))| {
         let used = after.iter().map(|(thread, time)| {
             time.saturating_sub(before.get(thread).copied().unwrap_or_default())

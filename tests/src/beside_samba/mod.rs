@@ -64,7 +64,8 @@ pub struct Arguments {
 impl Arguments {
     /// The rows that the options choose. None if they choose nothing, which stands for the whole table.
     fn chosen(&self) -> Option<Vec<Case>> {
-        let (is_spread, is_available) = (self.spread, self.continuously_available);
+        let is_spread = self.spread;
+        let is_available = self.continuously_available;
         if self.only.is_none() && self.clients.is_none() && !is_spread && !is_available {
             return None;
         }
@@ -167,7 +168,8 @@ fn measure(
 ) -> Result<Option<f64>, String> {
     let nodes = if case.is_spread { &server.nodes } else { &server.nodes[..1] };
     let target = format!("//{}/{}", nodes.join(","), SHARES[usize::from(case.is_available)]);
-    let (clients, seconds) = (clients.to_string(), arguments.seconds.to_string());
+    let clients = clients.to_string();
+    let seconds = arguments.seconds.to_string();
     let mut bench = Command::new(program()?)
         .args(["bench", &target, "--user", &server.account.user, "--json"])
         .args(["--only", &case.measurement, "--clients", &clients, "--seconds", &seconds])

@@ -51,7 +51,8 @@ impl fmt::Display for Row<'_> {
         let holdfast = self.cell(decimals, |round| Some(round.holdfast)).unwrap_or_default();
         let ratio = self.cell(2, ratio).unwrap_or_default();
         let clients: Vec<String> = self.case.clients.iter().map(u64::to_string).collect();
-        let (title, clients) = (&self.case.title, clients.join(" / "));
+        let title = &self.case.title;
+        let clients = clients.join(" / ");
         write!(f, "| {title} ({unit}) | {clients} | {samba} | {holdfast} | {ratio} |")
     }
 }

@@ -70,7 +70,8 @@ impl Logon<'_> {
         random: &mut Random,
         made: &mut SessionId,
     ) -> Result<Link, NoAnswer> {
-        let (watcher, leases) = (self.watcher.clone(), self.leases.clone());
+        let watcher = self.watcher.clone();
+        let leases = self.leases.clone();
         let connection = Connection::open(address, self.connect, self.patient, watcher, leases)
             .await
             .map_err(|_| NoAnswer)?;

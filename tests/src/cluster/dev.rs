@@ -29,7 +29,8 @@ impl Dev {
     /// Starts `holdfast dev`. `words` is the whole command line and must name `ready` below `root` as the ready
     /// file.
     pub fn start(words: &[String], root: &Path) -> Result<Dev, String> {
-        let (ready, screen) = (root.join("ready"), root.join("screen"));
+        let ready = root.join("ready");
+        let screen = root.join("screen");
         let output = File::options().create(true).append(true).open(&screen);
         let output = output.map_err(|error| format!("{}: {error}", screen.display()))?;
         let errors = output.try_clone().map_err(|error| error.to_string())?;

@@ -107,7 +107,8 @@ async fn run(arguments: &Arguments) -> Result<(), Failure> {
                 Ok(of_one) => lost.add(of_one),
                 Err(Failure::Broken(why)) => {
                     host.keep = true;
-                    let (seed, root) = (arguments.seed, host.root.display());
+                    let seed = arguments.seed;
+                    let root = host.root.display();
                     let why = format!("round {round} of seed {seed}: {why}; see {root}");
                     return Err(Failure::Broken(why));
                 }
@@ -152,7 +153,8 @@ impl Host {
         let port = free_port(1, number)?;
         let at = |error: std::io::Error| format!("{}: {error}", root.display());
         fs::create_dir(root.join("volume")).map_err(at)?;
-        let (smb, peer) = (loopback(NODE, port), loopback(NODE, port + 10_000));
+        let smb = loopback(NODE, port);
+        let peer = loopback(NODE, port + 10_000);
         let settings = format!(
             "[node]\nid = {NODE}\nfolder = \"node\"\n[smb]\nlisten = [\"{smb}\"]\n\
              [cluster]\nlisten = \"{peer}\"\n[[cluster.peer]]\nid = {NODE}\naddress = \"{peer}\"\n\
@@ -166,7 +168,8 @@ impl Host {
             return Err(String::from_utf8_lossy(&made.stderr).into_owned());
         }
         let storage = Storage::over(&root.join("node"), &root)?;
-        let (program, users) = (program.to_owned(), Vec::new());
+        let program = program.to_owned();
+        let users = Vec::new();
         Ok(Host { program, root, port, storage, users, asked: 0, keep: false })
     }
 

@@ -260,7 +260,9 @@ impl History {
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (at, client, event) = (self.at.as_secs_f64(), self.client.0, &self.event);
+        let at = self.at.as_secs_f64();
+        let client = self.client.0;
+        let event = &self.event;
         write!(f, "{at:10.6} client {client}: {event:?}")
     }
 }

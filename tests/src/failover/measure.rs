@@ -102,8 +102,10 @@ mod tests {
     }
 
     fn answered(client: u64, invoked: u64, sent: u64, at: u64) -> Record {
-        let (handle, operation) = (HandleId(1), Operation::Write);
-        let (invoked, sent) = (ms(invoked), ms(sent));
+        let handle = HandleId(1);
+        let operation = Operation::Write;
+        let invoked = ms(invoked);
+        let sent = ms(sent);
         let event = Event::Answered { handle, operation, invoked, sent };
         Record { at: ms(at), client: ClientId(client), event }
     }

@@ -290,7 +290,8 @@ async fn keep(mut cluster: Cluster, outcome: &Outcome) -> Result<(), String> {
 
 /// Writes the violations and the history of a round to a file in the cluster's folder.
 fn write_history(cluster: &Cluster, outcome: &Outcome) -> Result<PathBuf, String> {
-    let (fault, number) = (outcome.result.fault.name(), outcome.result.number);
+    let fault = outcome.result.fault.name();
+    let number = outcome.result.number;
     let file = cluster.folder().join(format!("{fault}-{number}.{HISTORY}"));
     let mut text = format!("{}\n{}\n", outcome.result, outcome.about);
     text.extend(outcome.violations.iter().map(|violation| format!("{violation}\n")));

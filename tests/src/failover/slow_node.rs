@@ -227,7 +227,8 @@ mod tests {
             over: Duration::from_secs(2),
             times: millis.iter().map(|millis| Duration::from_millis(*millis)).collect(),
         };
-        let (undisturbed, slowed) = (spells(&[1, 2, 3]), spells(&[2, 4, 3]));
+        let undisturbed = spells(&[1, 2, 3]);
+        let slowed = spells(&[2, 4, 3]);
         assert!((undisturbed.cost_percent(&slowed) - 50.0).abs() < 1e-6);
         assert!(undisturbed.cost_percent(&undisturbed).abs() < 1e-6);
         assert_eq!(undisturbed.row("x"), "x                      2      2.00      2.00      3.00");

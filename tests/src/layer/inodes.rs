@@ -33,7 +33,8 @@ impl Inodes {
     /// Creates the table of a file system with this root.
     pub fn new(root: OwnedFd, inode: u64) -> Inodes {
         let known = Known { fd: Arc::new(root), inode, lookups: 1 };
-        let (known, by_inode) = ([(ROOT, known)].into(), [(inode, ROOT)].into());
+        let known = [(ROOT, known)].into();
+        let by_inode = [(inode, ROOT)].into();
         Inodes(Mutex::new(Table { known, by_inode, last: ROOT }))
     }
 

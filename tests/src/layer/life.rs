@@ -64,8 +64,11 @@ impl Frozen<'_> {
 
 impl Life {
     pub fn new(node: u64) -> Life {
-        let (pid, cut, recorded) = (Mutex::default(), RwLock::default(), Mutex::default());
-        let (changes, changes_max) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+        let pid = Mutex::default();
+        let cut = RwLock::default();
+        let recorded = Mutex::default();
+        let changes = AtomicU64::new(0);
+        let changes_max = AtomicU64::new(u64::MAX);
         Life { node, pid, cut, recorded, changes, changes_max }
     }
 
@@ -116,7 +119,8 @@ impl Life {
     ) -> Result<T, Errno> {
         let cut = self.cut.read();
         let begun = Instant::now();
-        let (operation, changes) = (wire::name(opcode), wire::changes(opcode));
+        let operation = wire::name(opcode);
+        let changes = wire::changes(opcode);
         self.changes.fetch_add(u64::from(changes), Ordering::SeqCst);
         let (result, fate) = match cut.is_some() || self.has_ended() {
             false => (act(), Fate::Done),
@@ -135,14 +139,16 @@ impl Life {
     /// All operations as text, one per line, with their times since `begun`.
     pub fn record(&self, begun: Instant) -> String {
         let since = |at: Instant| at.saturating_duration_since(begun).as_secs_f64();
-        let (node, pid) = (self.node, self.pid().unwrap_or(0));
+        let node = self.node;
+        let pid = self.pid().unwrap_or(0);
         let mut text = format!("storage operations of node {node}, process {pid}");
         if let Some(Cut { at, incarnation }) = self.cut() {
             text += &format!(", incarnation {incarnation}, cut off at {:.6}", since(at));
         }
         text.push('\n');
         for one in self.recorded.lock().iter() {
-            let (begun, ended) = (since(one.begun), since(one.ended));
+            let begun = since(one.begun);
+            let ended = since(one.ended);
             // Writing to a string cannot fail.
             let _ = writeln!(text, "{begun:10.6} {ended:10.6} {} {:?}", one.operation, one.fate);
         }

@@ -101,7 +101,8 @@ impl Storage {
         present.mounts.remove(&node);
         let point = self.point(node);
         fs::create_dir_all(&point).map_err(|error| format!("{}: {error}", point.display()))?;
-        let (life, unsynced) = (Arc::new(Life::new(node)), self.unsynced.clone());
+        let life = Arc::new(Life::new(node));
+        let unsynced = self.unsynced.clone();
         present.mounts.insert(node, Mount::new(&self.folder, &point, life.clone(), unsynced)?);
         present.lives.push(life.clone());
         Ok(life)

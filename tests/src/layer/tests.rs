@@ -28,7 +28,8 @@ fn the_layer_passes_file_operations_on() {
     let Some(storage) = storage(&root) else { return };
     storage.begin(1).unwrap();
     storage.begin(2).unwrap();
-    let (one, two) = (storage.point(1), storage.point(2));
+    let one = storage.point(1);
+    let two = storage.point(2);
 
     fs::create_dir(one.join("dir")).unwrap();
     let mut file = File::create_new(one.join("dir/file")).unwrap();
@@ -49,8 +50,10 @@ fn the_layer_passes_file_operations_on() {
         names
     };
     assert_eq!(names(&two), ["dir", "moved"]);
-    let (seen, real) = (two.join("moved"), root.join("beneath/moved"));
-    let (seen, real) = (fs::metadata(seen).unwrap(), fs::metadata(real).unwrap());
+    let seen = two.join("moved");
+    let real = root.join("beneath/moved");
+    let seen = fs::metadata(seen).unwrap();
+    let real = fs::metadata(real).unwrap();
     assert_eq!(seen.ino(), real.ino());
     assert_eq!(seen.created().unwrap(), real.created().unwrap(), "files are told apart by it");
 
@@ -188,7 +191,8 @@ fn a_socket_and_a_lock_work_beneath_a_layer() {
     std::os::unix::net::UnixStream::connect(&socket).unwrap();
     listener.accept().unwrap();
     let lock = || File::create(point.join("lock")).unwrap();
-    let (first, second) = (lock(), lock());
+    let first = lock();
+    let second = lock();
     let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
     rustix::fs::flock(&first, exclusive).unwrap();
     rustix::fs::flock(&second, exclusive).unwrap_err();
@@ -205,7 +209,8 @@ fn a_lock_of_one_node_blocks_the_others() {
     storage.begin(2).unwrap();
     File::create(root.join("beneath/file")).unwrap();
     let open = |node| File::open(storage.point(node).join("file")).unwrap();
-    let (first, second) = (open(1), open(2));
+    let first = open(1);
+    let second = open(2);
     let lock = rustix::fs::flock;
     lock(&first, rustix::fs::FlockOperation::LockExclusive).unwrap();
     lock(&second, rustix::fs::FlockOperation::NonBlockingLockExclusive).unwrap_err();

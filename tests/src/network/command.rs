@@ -39,7 +39,8 @@ pub fn ip_all(batches: Vec<(Option<String>, Vec<String>)>) -> Result<(), String>
     for (child, (space, commands)) in started.into_iter().zip(&batches) {
         let output = child.wait_with_output().map_err(|error| format!("ip: {error}"))?;
         if !output.status.success() {
-            let (why, space) = (String::from_utf8_lossy(&output.stderr), space.as_deref());
+            let why = String::from_utf8_lossy(&output.stderr);
+            let space = space.as_deref();
             let space = space.unwrap_or("the host");
             let commands = commands.join("; ");
             done = Err(format!("ip, in {space}: {}; of: {commands}", why.trim()));

@@ -74,7 +74,8 @@ impl Network {
     }
 
     fn make_node(&self, node: u64) -> Result<(), String> {
-        let (space, port) = (self.space(node), format!("node{node}"));
+        let space = self.space(node);
+        let port = format!("node{node}");
         ip(&["netns", "add", &space])?;
         let switch = self.switch();
         ip(&[
@@ -308,7 +309,8 @@ mod tests {
             }
         };
         assert!(asked(1_000));
-        let (here, there) = (Member::Clients, Member::Node(2));
+        let here = Member::Clients;
+        let there = Member::Node(2);
         for way in [(here, there), (there, here)] {
             network.cut(&[way]).unwrap();
             assert!(!asked(300), "{way:?} is cut");

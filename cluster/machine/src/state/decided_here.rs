@@ -98,7 +98,9 @@ impl State {
     pub fn give_out_ids_from(&mut self, first: u64) {
         let before = first - 1;
         let counters = &mut self.counters;
-        (counters.open, counters.intent, counters.duty) = (before, before, before);
+        counters.open = before;
+        counters.intent = before;
+        counters.duty = before;
     }
 
     /// The highest id that was given out.

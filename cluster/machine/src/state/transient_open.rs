@@ -88,7 +88,8 @@ impl State {
             || planted::is(PlantedBug::TransientOpenIgnoresHolder);
         let mode = ShareMode::of_contender(terms.access, terms.share_access, false);
         let contender = Contender { lease: None, mode, overwrites: false };
-        let (reachable, doomed) = (|lease| self.is_reachable(lease), |life| self.is_doomed(life));
+        let reachable = |lease| self.is_reachable(lease);
+        let doomed = |life| self.is_doomed(life);
         let is_free = |state: &FileState| {
             !state.is_deleted_at(place)
                 && !state.is_overwritten()

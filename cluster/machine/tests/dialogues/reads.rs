@@ -21,8 +21,8 @@ pub fn answer(state: &State, words: &Words) -> Option<String> {
         }
         "breaks" => breaks(state, words::file(words.numbered('f'))),
         "deleting" => {
-            let (file, place) =
-                (words::file(words.numbered('f')), words::place(words.text("path")?));
+            let file = words::file(words.numbered('f'));
+            let place = words::place(words.text("path")?);
             told(&[("it is being deleted", state.is_being_deleted(file, &place))])
         }
         "opens" => format!("{}\n", state.open_count()),
@@ -39,7 +39,8 @@ fn io(state: &State, words: &Words) -> String {
     let open = OpenId(words.numbered('o'));
     let Some(file) = state.file_of(open) else { return "nothing\n".to_owned() };
     let range = words.bare.iter().find_map(|word| word.split_once('+')).unwrap();
-    let (offset, length) = (range.0.parse().unwrap(), range.1.parse().unwrap());
+    let offset = range.0.parse().unwrap();
+    let length = range.1.parse().unwrap();
     let locked = state.lock_conflict(file, open, offset, length, words.has("write"));
     told(&[
         ("locked", locked),
@@ -58,7 +59,8 @@ fn breaks(state: &State, file: FileKey) -> String {
         let tellers: Vec<String> =
             lives.filter(|life| state.can_tell(id, *life)).map(show::life).collect();
         let reachable = if state.is_reachable(id) { "" } else { " (unreachable)" };
-        let (client, key) = (show::name(id.client_guid), show::named(id.key));
+        let client = show::name(id.client_guid);
+        let key = show::named(id.key);
         writeln!(told, "{client}/{key} by [{}]{reachable}", tellers.join(" ")).unwrap();
     }
     let to_close = show::broken(&state.unasked_to_close(file));

@@ -53,7 +53,8 @@ pub fn broken(leases: &[BrokenLease]) -> String {
     let mut told = String::new();
     for broken in leases {
         let teller = broken.teller.map_or("nobody".to_owned(), life);
-        let (client, key) = (name(broken.client_guid), named(broken.key));
+        let client = name(broken.client_guid);
+        let key = named(broken.key);
         write!(told, " broken={client}/{key}/{}:{teller}", broken.epoch).unwrap();
     }
     told
@@ -98,7 +99,8 @@ fn grant(grant: &OpenGrant) -> String {
     write!(told, " {} {} {:?}", file(grant.file), grant.place.path, grant.action).unwrap();
     if let Some(held) = &grant.lease {
         let breaking = if held.breaking { " breaking" } else { "" };
-        let (key, state) = (name(held.key), lease(held.state));
+        let key = name(held.key);
+        let state = lease(held.state);
         write!(told, " lease={key}:{state}/{}{breaking}", held.epoch).unwrap();
     }
     if grant.oplock != 0 {
@@ -163,8 +165,10 @@ pub fn effect(effect: &Effect) -> String {
     match effect {
         Effect::SendBreak { to, notification: n } => {
             let ack = if n.ack_required { " ack" } else { "" };
-            let (client, key) = (name(n.client_guid), named(n.key));
-            let (from, new) = (lease(n.current), lease(n.new));
+            let client = name(n.client_guid);
+            let key = named(n.key);
+            let from = lease(n.current);
+            let new = lease(n.new);
             format!("{}: break {client}/{key} {from} to {new} epoch={}{ack}", life(*to), n.epoch)
         }
         Effect::Settled { wait: settled, outcome: came } => {
@@ -231,14 +235,16 @@ pub fn file_state(state: &FileState) -> String {
         .unwrap();
     }
     for (id, held) in state.leases() {
-        let (client, key) = (name(id.client_guid), named(id.key));
+        let client = name(id.client_guid);
+        let key = named(id.key);
         let untold = if held.untold.is_some() { " untold" } else { "" };
         let breaking = breaking(&held.breaking);
         if id.key.is_oplock() {
             let level = level(level_of_state(held.state));
             writeln!(told, "oplock {client}/{key} {level}{breaking}{untold}").unwrap();
         } else {
-            let (state, epoch) = (lease(held.state), held.epoch);
+            let state = lease(held.state);
+            let epoch = held.epoch;
             writeln!(told, "lease {client}/{key} {state} epoch={epoch}{breaking}{untold}").unwrap();
         }
     }

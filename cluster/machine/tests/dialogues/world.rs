@@ -230,7 +230,8 @@ impl World {
             self.sessions.insert(name.to_owned(), (session, client_guid));
             let dialect = words.number("dialect").unwrap_or(0x311) as u16;
             let user = words.text("user").unwrap_or("USER").to_owned();
-            let (path, domain_sid) = (None, None);
+            let path = None;
+            let domain_sid = None;
             let log_on =
                 Command::LogOn { life, session, user, client_guid, dialect, path, domain_sid };
             return (life, log_on);
@@ -400,7 +401,8 @@ impl World {
         let changed = CompletionFilter(words.number("in").unwrap_or(0) as u32);
         let command = match words.name {
             "close" => {
-                let (abandoned, unchanged) = (words.has("abandoned"), !words.has("written"));
+                let abandoned = words.has("abandoned");
+                let unchanged = !words.has("written");
                 Command::CloseOpen { open, abandoned, unchanged, changed }
             }
             "changed" => Command::NoteChanges { opens: vec![ChangedOpen { open, changed }] },

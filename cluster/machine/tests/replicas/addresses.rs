@@ -11,7 +11,8 @@ impl World {
     }
 
     pub(super) fn path(&mut self) -> Option<ClientPath> {
-        let (address, client) = (self.address(), IpAddr::from([10, 0, 1, self.dice.roll(9) as u8]));
+        let address = self.address();
+        let client = IpAddr::from([10, 0, 1, self.dice.roll(9) as u8]);
         self.dice.chance(60).then_some(ClientPath { address, port: 445, client, client_port: 9 })
     }
 
@@ -22,7 +23,8 @@ impl World {
             .iter()
             .filter_map(|(address, record)| Some((record.holder?, address)))
             .collect();
-        let (address, to) = (self.address(), NodeId(1 + self.dice.roll(3)));
+        let address = self.address();
+        let to = NodeId(1 + self.dice.roll(3));
         let (holder, own) = self.dice.pick(&held).unwrap_or((life, address));
         match self.dice.roll(9) {
             0..=1 => (life, Command::AddAddress { address }),

@@ -164,7 +164,8 @@ impl Inode {
                 losses.sectors_lost += 1;
                 continue;
             }
-            let (old, new) = (&mut image[from..to], &self.cache[from..to]);
+            let old = &mut image[from..to];
+            let new = &self.cache[from..to];
             settle_sector(old, new, mood, random, losses);
         }
         self.cache.clone_from(&image);
@@ -173,7 +174,8 @@ impl Inode {
     }
 
     fn draw_length(&self, mood: Mood, random: &mut SimRandom) -> usize {
-        let (old, new) = (self.durable.len(), self.cache.len());
+        let old = self.durable.len();
+        let new = self.cache.len();
         if old == new || mood.keeps(random) {
             new
         } else if random.percent(50) {

@@ -91,7 +91,8 @@ impl Kv for SledStore {
         if from >= to {
             return Ok(Vec::new());
         }
-        let (from, to) = (from.to_vec(), to.to_vec());
+        let from = from.to_vec();
+        let to = to.to_vec();
         self.run(move |inner| inner.checked(|state| state.database.keys(&from, &to))).await
     }
 
@@ -226,7 +227,8 @@ fn save(key: &[u8], value: &Bytes, values: &Values) -> io::Result<Vec<u8>> {
     if value.len() <= SMALL {
         return Ok([&crc[..], &[0], value].concat());
     }
-    let (number, length) = (values.save(value)?, value.len() as u64);
+    let number = values.save(value)?;
+    let length = value.len() as u64;
     Ok([&crc[..], &[2], &number.to_le_bytes(), &length.to_le_bytes()].concat())
 }
 

@@ -28,7 +28,8 @@ fn session(state: &State) -> SessionId {
 
 /// A node to which a directory is delegated, and which serves one client.
 fn machine(record_durable_first: bool) -> LocalMachine {
-    let (mut state, mut index) = (State::default(), 0);
+    let mut state = State::default();
+    let mut index = 0;
     let mut apply = |command: &dyn Fn(&State, NodeLife) -> Command| {
         index += 1;
         let life = state.node(NODE).map(|record| record.life(NODE));
@@ -120,7 +121,8 @@ fn open(machine: &mut LocalMachine, now: Duration) -> OpenId {
 }
 
 fn close(machine: &mut LocalMachine, open: OpenId, now: Duration) {
-    let (open, changed) = (OpenRef { open, generation: 1 }, CompletionFilter::NONE);
+    let open = OpenRef { open, generation: 1 };
+    let changed = CompletionFilter::NONE;
     let close = Command::CloseOpen { open, abandoned: false, unchanged: true, changed };
     assert!(matches!(machine.decide(close, now).0, Decision::Here { .. }));
 }

@@ -43,7 +43,9 @@ impl FolderIdentities {
     /// For the node with this store and replica.
     pub fn new(kv: Arc<dyn Kv>, replica: Arc<Replica>) -> Arc<FolderIdentities> {
         let (turned_away, _) = watch::channel(None);
-        let (seen, logs, saved) = (Mutex::default(), LogEnds::default(), Mutex::default());
+        let seen = Mutex::default();
+        let logs = LogEnds::default();
+        let saved = Mutex::default();
         Arc::new(FolderIdentities { kv, replica, seen, logs, saved, turned_away })
     }
 

@@ -39,7 +39,8 @@ impl Roster {
         joins: bool,
     ) -> Arc<Roster> {
         let member = |(node, address): (&NodeId, &String)| {
-            let (address, arbiter) = (address.clone(), arbiters.contains(node));
+            let address = address.clone();
+            let arbiter = arbiters.contains(node);
             (node.0, Member { node: *node, address, votes: !joins, arbiter })
         };
         let members = members.iter().map(member).collect();
@@ -99,7 +100,8 @@ impl Roster {
         let voters: Vec<u64> = membership.membership().voter_ids().collect();
         let member = |(node, peer): (&u64, &crate::raft::storage::type_config::PeerNode)| {
             let votes = voters.contains(node);
-            let (address, arbiter) = (peer.addr.clone(), peer.arbiter);
+            let address = peer.addr.clone();
+            let arbiter = peer.arbiter;
             (*node, Member { node: NodeId(*node), address, votes, arbiter })
         };
         let members: BTreeMap<u64, Member> = membership.membership().nodes().map(member).collect();

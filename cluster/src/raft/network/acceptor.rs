@@ -182,7 +182,8 @@ impl IncomingStream {
         };
         let incarnation = self.me.incarnation.load(Ordering::Acquire);
         let folder = self.me.folder.0.to_vec().into();
-        let (waiting, arbiter) = (self.me.roster.is_waiting(), self.me.roster.is_arbiter());
+        let waiting = self.me.roster.is_waiting();
+        let arbiter = self.me.roster.is_arbiter();
         let machine_version = self.me.machine_version;
         let welcome = pb::Welcome {
             version: VERSION,
@@ -322,7 +323,9 @@ impl IncomingStream {
             Ok(Received::Complete(vote, snapshot)) => (vote, snapshot),
             Err(bad) => return self.outbox.fail(tag, bad.to_string()),
         };
-        let (raft, log, outbox) = (self.raft.clone(), self.log.clone(), self.outbox.clone());
+        let raft = self.raft.clone();
+        let log = self.log.clone();
+        let outbox = self.outbox.clone();
         tokio::spawn(async move {
             match raft.install_full_snapshot(vote, snapshot).await {
                 Ok(response) => {

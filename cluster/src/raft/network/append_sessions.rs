@@ -33,7 +33,8 @@ impl AppendSessions {
 
     /// Takes a request, and answers it on `outbox` once Raft has.
     pub fn take(&mut self, raft: &Raft, tag: u64, append: pb::Append, outbox: &Outbox) {
-        let (session, first) = (append.session, append.first);
+        let session = append.session;
+        let first = append.first;
         if append.end {
             self.open.remove(&session);
             return;

@@ -80,7 +80,8 @@ impl Links {
             link: link.clone(),
             retired: Arc::new(Notify::new()),
         };
-        let (running, retired) = (link.clone(), kept.retired.clone());
+        let running = link.clone();
+        let retired = kept.retired.clone();
         self.closing.spawn(async move {
             tokio::select! {
                 biased;
@@ -131,7 +132,8 @@ impl Links {
 
     fn link(&self, node: u64, address: &str) -> Arc<PeerLink> {
         let dialer = Dialer::new(node, address.to_owned(), self.security.clone());
-        let (events, known) = (self.events.clone(), self.known.clone());
+        let events = self.events.clone();
+        let known = self.known.clone();
         PeerLink::new(self.speaker.clone(), node, dialer, events, known)
     }
 }

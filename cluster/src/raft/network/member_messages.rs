@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn membership_changes_round_trip() {
-        let (node, address) = (NodeId(4), "127.0.0.4:7000".to_owned());
+        let node = NodeId(4);
+        let address = "127.0.0.4:7000".to_owned();
         let changes = [
             MemberChange::Add { node, address: address.clone() },
             MemberChange::Remove { node },

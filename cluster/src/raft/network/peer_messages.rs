@@ -97,12 +97,14 @@ pub fn question_from(ask: pb::Ask) -> Result<PeerRequest, BadMessage> {
 }
 
 fn file_to(file: FileKey) -> pb::FileKey {
-    let (high, low) = ((file.file >> 64) as u64, file.file as u64);
+    let high = (file.file >> 64) as u64;
+    let low = file.file as u64;
     pb::FileKey { volume: file.volume.0, file_high: high, file_low: low }
 }
 
 fn file_from(file: &pb::FileKey) -> FileKey {
-    let (high, low) = (u128::from(file.file_high), u128::from(file.file_low));
+    let high = u128::from(file.file_high);
+    let low = u128::from(file.file_low);
     FileKey { volume: VolumeId(file.volume), file: high << 64 | low }
 }
 

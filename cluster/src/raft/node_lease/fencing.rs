@@ -62,7 +62,9 @@ impl Fencing {
         fencer: Arc<dyn Fencer>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Fencing> {
-        let (tasks, ways, boots) = (Mutex::default(), Default::default(), Mutex::default());
+        let tasks = Mutex::default();
+        let ways = Default::default();
+        let boots = Mutex::default();
         Arc::new(Fencing { submitter, fencer, clock, tasks, ways, boots })
     }
 
@@ -132,7 +134,8 @@ impl Fencing {
     /// of their own are fenced at the same time. A fencer that hangs therefore delays only its own volumes.
     async fn bring_proof(self: Arc<Self>, life: NodeLife, identity: NodeIdentity, named: bool) {
         let groups = self.fencer.groups(&self.submitter.replica.state().volumes_held_by(life));
-        let (this, identity) = (&*self, &identity);
+        let this = &*self;
+        let identity = &identity;
         let proofs: FuturesUnordered<_> = groups
             .iter()
             .map(|volumes| async move {
@@ -162,7 +165,8 @@ impl Fencing {
         volumes: &[VolumeId],
         named: bool,
     ) {
-        let (mut pause, begun) = (RETRY, Instant::now());
+        let mut pause = RETRY;
+        let begun = Instant::now();
         loop {
             match incarnations::status(&self.submitter.replica.state(), life) {
                 Some(IncarnationStatus::Suspected { fencer })
@@ -256,7 +260,8 @@ impl Fencing {
     async fn propose(&self, life: NodeLife, proof: FenceProof, volumes: &[VolumeId]) -> bool {
         let volumes = proof.about(volumes);
         loop {
-            let (proof, volumes) = (proof.clone(), volumes.clone());
+            let proof = proof.clone();
+            let volumes = volumes.clone();
             let command = Command::FenceNode { life, proof, volumes };
             match self.submitter.submit(command, SUBMIT_LIMIT).await {
                 Ok(outcome) => {

@@ -152,7 +152,8 @@ impl LeaderLoop {
         if incarnations::is_founded(state) || self.under_way.founding.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (submitter, under_way) = (self.submitter.clone(), self.under_way.clone());
+        let submitter = self.submitter.clone();
+        let under_way = self.under_way.clone();
         let founding = self.founding.clone();
         tokio::spawn(async move {
             let outcome = submitter.submit(founding, SUBMIT_LIMIT).await;
@@ -181,7 +182,8 @@ impl LeaderLoop {
         if self.under_way.beginning.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (submitter, under_way) = (self.submitter.clone(), self.under_way.clone());
+        let submitter = self.submitter.clone();
+        let under_way = self.under_way.clone();
         tokio::spawn(async move {
             let outcome = submitter.submit(Command::BeginVersion { version }, SUBMIT_LIMIT).await;
             sometimes!("another_version_begins", matches!(outcome, Ok(Outcome::Done)));
@@ -199,7 +201,8 @@ impl LeaderLoop {
         if self.under_way.ticking.swap(true, Ordering::AcqRel) {
             return false;
         }
-        let (submitter, under_way) = (self.submitter.clone(), self.under_way.clone());
+        let submitter = self.submitter.clone();
+        let under_way = self.under_way.clone();
         tokio::spawn(async move {
             if let Err(error) = submitter.submit(Command::Tick, SUBMIT_LIMIT).await {
                 tracing::debug!(%error, "cannot submit the leader's time to the log");
@@ -342,7 +345,8 @@ mod tests {
     fn deadlines_are_met_with_few_ticks() {
         for wait in (0..10_000).step_by(7) {
             let deadline = LogTime::ZERO.plus_millis(wait);
-            let (mut now, mut ticks) = (LogTime::ZERO, 0);
+            let mut now = LogTime::ZERO;
+            let mut ticks = 0;
             while now < deadline {
                 now = now.plus_millis(pause_before(deadline, now).as_millis() as u64);
                 ticks += 1;

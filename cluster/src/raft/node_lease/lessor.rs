@@ -388,7 +388,8 @@ mod tests {
     fn a_node_restarts_when_all_of_its_fencers_are_gone() {
         let mut state = State::default();
         for node in 1..=3 {
-            let (identity, proof) = (NodeIdentity::default(), FenceProof::Rejoined);
+            let identity = NodeIdentity::default();
+            let proof = FenceProof::Rejoined;
             apply(&mut state, node, Command::JoinNode { node: NodeId(node), identity, proof });
         }
         for fencer in 1..=2 {
@@ -403,7 +404,8 @@ mod tests {
         assert!(!book.is_abandoned(&state, life(3), secs(20) + FENCER_GONE - secs(1)));
         assert!(book.is_abandoned(&state, life(3), secs(20) + FENCER_GONE));
 
-        let (proof, volumes) = (FenceProof::Rejoined, Vec::new());
+        let proof = FenceProof::Rejoined;
+        let volumes = Vec::new();
         apply(&mut state, 6, Command::FenceNode { life: life(2), proof, volumes });
         assert!(book.is_abandoned(&state, life(3), secs(10) + FENCER_GONE));
         assert!(!book.is_abandoned(&state, life(3), secs(10)), "the other may be about to say it");

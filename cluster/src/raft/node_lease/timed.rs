@@ -30,9 +30,11 @@ impl TimedEnds {
         if !counts || !self.under_way.lock().insert(life) {
             return;
         }
-        let (ends, submitter) = (self.clone(), submitter.clone());
+        let ends = self.clone();
+        let submitter = submitter.clone();
         tokio::spawn(async move {
-            let (proof, volumes) = (FenceProof::LeaseOver, Vec::new());
+            let proof = FenceProof::LeaseOver;
+            let volumes = Vec::new();
             let command = Command::FenceNode { life, proof, volumes };
             if let Ok(outcome) = submitter.submit(command, SUBMIT_LIMIT).await {
                 tracing::warn!(?life, ?outcome, "fenced a node by time alone: its lease is over");

@@ -192,7 +192,8 @@ mod tests {
         let order = Arc::new(parking_lot::Mutex::new(Vec::new()));
         let mut tasks = Vec::new();
         for i in 0..40 {
-            let (mut rx, order) = (rx.clone(), order.clone());
+            let mut rx = rx.clone();
+            let order = order.clone();
             tasks.push(tokio::spawn(async move {
                 rx.changed().await.unwrap();
                 order.lock().push(i);

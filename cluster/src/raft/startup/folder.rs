@@ -101,7 +101,8 @@ impl Folder {
         match Folder::open(kv.clone()).await {
             Err(FolderError::Empty) => {}
             Ok(folder) => {
-                let (cluster, node) = (folder.cluster_id(), folder.node());
+                let cluster = folder.cluster_id();
+                let node = folder.node();
                 return Err(FolderError::Taken { cluster, node });
             }
             Err(error) => return Err(error),

@@ -64,7 +64,8 @@ impl Founders {
     /// founders. The text is for administrators. None also if one of them lists no founders: it joins, or is of an
     /// older version.
     pub fn conflict(&self, hello: &pb::Hello) -> Option<String> {
-        let (own, others) = (&self.members, &hello.founders);
+        let own = &self.members;
+        let others = &hello.founders;
         if own.is_empty() || others.is_empty() || own == others {
             return None;
         }

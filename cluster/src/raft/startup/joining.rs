@@ -55,7 +55,8 @@ impl Starting {
         if self.folder.is_initialized() {
             return Ok(());
         }
-        let (node, address) = (self.config.node.0, &self.config.identity.peer_address);
+        let node = self.config.node.0;
+        let address = &self.config.identity.peer_address;
         tracing::info!(
             "waiting to be added to the cluster: run «holdfast node add {node} --address \
              {address}» on one of its nodes"
@@ -212,7 +213,8 @@ impl Starting {
     /// Waits until another node has fenced this node's earlier life. This one does so only if that cannot hit itself, or
     /// no other node runs that could. Returns the proof for the join.
     pub(super) async fn await_end_of_earlier_life(&self, parts: &Parts) -> FenceProof {
-        let (node, replica) = (self.config.node, &parts.submitter.replica);
+        let node = self.config.node;
+        let replica = &parts.submitter.replica;
         tracing::info!(%node, "waiting until this node's earlier incarnation is fenced");
         let others = match parts.changes.roster.members().len() {
             0 | 1 => Duration::ZERO,

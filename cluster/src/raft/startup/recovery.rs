@@ -196,7 +196,8 @@ impl Survivor {
     ) -> Result<Vec<StateEntry>, RecoveryError> {
         let node = self.node();
         let own = self.state.node(node).ok_or(RecoveryError::NoServer(node))?;
-        let (identity, proof) = (own.identity.clone(), FenceProof::Command { exit_status: 0 });
+        let identity = own.identity.clone();
+        let proof = FenceProof::Command { exit_status: 0 };
         let mut trial =
             Trial { state: self.state.clone(), next: self.last.index + 2, done: Vec::new() };
         let mut submit = |command| {

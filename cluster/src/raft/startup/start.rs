@@ -227,7 +227,8 @@ impl Starting {
         self.view.show(replica.clone());
         let known = FolderIdentities::new(self.ports.kv.clone(), replica.clone());
         let (events_tx, events) = mpsc::unbounded_channel();
-        let (security, closing) = (self.config.security.clone(), self.closing.clone());
+        let security = self.config.security.clone();
+        let closing = self.closing.clone();
         let links = Links::new(speaker.clone(), security, events_tx, known.clone(), closing);
         let (raft, log, led_term) = self.raft(&replica, &links, &speaker.log).await?;
         // Before any contact with other nodes. They would tell a copy of a running node that it has lost its data
@@ -316,7 +317,8 @@ impl Starting {
         roster.learn(&raft.server_metrics().borrow_watched().membership_config);
         let configured = &self.config.identity.peer_address;
         if let Some(logged) = roster.own_address().filter(|logged| logged != configured) {
-            let (node, configured) = (self.config.node, configured.clone());
+            let node = self.config.node;
+            let configured = configured.clone();
             return Err(StartError::OtherAddress { node, logged, configured });
         }
         // A node that waits to be made a member has no members to contact.
@@ -392,7 +394,8 @@ impl Starting {
             sequence: AtomicU64::new(self.ports.random.next_u64() >> 1),
             delegating: Default::default(),
             turns: SubmitLimiter::new({
-                let (log, raft) = (log.clone(), raft.clone());
+                let log = log.clone();
+                let raft = raft.clone();
                 move || match raft.as_leader() {
                     Ok(_) => log.sync_time(),
                     Err(_) => log.sync_time() + reconnect_limiter::ROUND_TRIP,
@@ -457,7 +460,8 @@ impl Starting {
             closing: self.closing.clone(),
         };
         let (failed_tx, failed) = oneshot::channel();
-        let (address, security) = (self.own_address, self.config.security.clone());
+        let address = self.own_address;
+        let security = self.config.security.clone();
         self.closing.spawn(async move {
             let why = match serve(acceptor, listener, security).await {
                 Ok(()) => "closed".to_owned(),

@@ -57,7 +57,8 @@ impl ClusterThread {
         view: Arc<StartingView>,
     ) -> Result<Started, StartError> {
         let runtime = self.runtime.as_ref().ok_or(StartError::Closed)?;
-        let (handler, callers) = (ports.peer_handler, Handle::current());
+        let handler = ports.peer_handler;
+        let callers = Handle::current();
         ports.peer_handler = Arc::new(AnsweredElsewhere { handler, runtime: callers });
         let starting = runtime.spawn(Node::start_visibly(config, ports, view));
         starting.await.map_err(|_| StartError::Closed)?

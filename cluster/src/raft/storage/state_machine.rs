@@ -134,7 +134,8 @@ impl StateMachine {
     }
 
     fn apply_one(&mut self, entry: &Entry, batch: &mut Batch) -> io::Result<()> {
-        let (index, term) = (entry.log_id.index(), entry.log_id.committed_leader_id().term);
+        let index = entry.log_id.index();
+        let term = entry.log_id.committed_leader_id().term;
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
@@ -345,7 +346,8 @@ mod tests {
         let kv = DiskStore::open(SimDisk::new(2, SimLatency::NONE).boot()).await.unwrap();
         let snapshots = Arc::new(SnapshotStore::new(Arc::new(kv)));
         let (replica, _effects) = Replica::new(NodeId(7));
-        let (cluster, log) = (Guid([1; 16]), LogHealth::new(wal.clone()));
+        let cluster = Guid([1; 16]);
+        let log = LogHealth::new(wal.clone());
         let mut machine =
             StateMachine::open(version::NEWEST, cluster, replica, snapshots.clone(), log)
                 .await

@@ -202,7 +202,8 @@ impl Stamping {
         life: NodeLife,
         answer: oneshot::Sender<Proposed>,
     ) -> oneshot::Sender<Proposed> {
-        let (granted, replica) = (self.granted.clone(), self.replica.clone());
+        let granted = self.granted.clone();
+        let replica = self.replica.clone();
         let (told, proposed) = oneshot::channel();
         tokio::spawn(async move {
             let Ok(proposed) = proposed.await else { return };

@@ -39,8 +39,8 @@ pub struct SubmitPermit<'a> {
 impl SubmitLimiter {
     /// `waiting` returns how long a submit has lately waited while no processor worked for it.
     pub fn new(waiting: impl Fn() -> Duration + Send + Sync + 'static) -> SubmitLimiter {
-        let (beginning, others) =
-            (Semaphore::new(SUBMITS_OF_A_KIND_MAX), Semaphore::new(SUBMITS_OF_A_KIND_MAX));
+        let beginning = Semaphore::new(SUBMITS_OF_A_KIND_MAX);
+        let others = Semaphore::new(SUBMITS_OF_A_KIND_MAX);
         SubmitLimiter { beginning, others, pace: ReconnectLimiter::new(waiting) }
     }
 
@@ -80,8 +80,8 @@ mod tests {
         assert_eq!(all.len(), SUBMITS_OF_A_KIND_MAX);
         assert!(turns.take(&ends).now_or_never().is_some());
         assert!(turns.take(&Command::LeaveNode { life }).now_or_never().is_some());
-        let (mut first, mut second) =
-            (Box::pin(turns.take(&begins)), Box::pin(turns.take(&begins)));
+        let mut first = Box::pin(turns.take(&begins));
+        let mut second = Box::pin(turns.take(&begins));
         assert!(first.as_mut().now_or_never().is_none());
         assert!(second.as_mut().now_or_never().is_none());
         all.pop();

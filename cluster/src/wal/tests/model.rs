@@ -47,7 +47,8 @@ impl History {
 
     /// A completion which reports that everything submitted so far is durable.
     pub(super) fn reached(&self) -> Completion {
-        let (durable, number) = (self.durable.clone(), self.states.len() - 1);
+        let durable = self.durable.clone();
+        let number = self.states.len() - 1;
         Box::new(move |outcome| {
             if outcome.is_ok() {
                 durable.fetch_max(number, Ordering::Relaxed);

@@ -68,7 +68,8 @@ impl Scene {
 #[tokio::test]
 async fn every_choice_of_lost_sectors_in_the_last_write_is_a_torn_tail() {
     let scene = scene().await;
-    let (first, last) = (scene.durable / SECTOR, (scene.whole.len() - 1) / SECTOR);
+    let first = scene.durable / SECTOR;
+    let last = (scene.whole.len() - 1) / SECTOR;
     let sectors = last - first + 1;
     assert!((5..12).contains(&sectors), "{sectors} sectors");
     let mut random = SimRandom::new(1);

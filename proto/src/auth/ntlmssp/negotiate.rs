@@ -37,7 +37,8 @@ impl Negotiate {
             flags |= NegotiateFlags::VERSION;
         }
         w.u32(flags.bits());
-        let (domain, workstation) = (SpanSlot::reserve(&mut w), SpanSlot::reserve(&mut w));
+        let domain = SpanSlot::reserve(&mut w);
+        let workstation = SpanSlot::reserve(&mut w);
         if let Some(version) = self.version {
             version.encode(&mut w);
         }

@@ -173,7 +173,8 @@ mod tests {
             SessionSecurity::new(&key, flags, Direction::ClientToServer).unwrap()
         };
         let plain = hex_vec("50006c00610069006e007400650078007400");
-        let (mut sealed, mut sender) = (plain.clone(), new());
+        let mut sealed = plain.clone();
+        let mut sender = new();
         let signature = sender.seal(&mut sealed, 0..18).unwrap();
         assert_eq!(sealed, hex_vec("54e50165bf1936dc996020c1811b0f06fb5f"));
         assert_eq!(signature, hex("010000007fb38ec5c55d497600000000"));

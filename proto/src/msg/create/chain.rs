@@ -19,9 +19,11 @@ pub(super) fn decode<'a>(
     for _ in 0..MAX_CONTEXTS {
         let mut fixed = list;
         let next = fixed.u32()? as usize;
-        let (name_offset, name_length) = (usize::from(fixed.u16()?), usize::from(fixed.u16()?));
+        let name_offset = usize::from(fixed.u16()?);
+        let name_length = usize::from(fixed.u16()?);
         fixed.skip(2)?;
-        let (data_offset, data_length) = (usize::from(fixed.u16()?), fixed.u32()? as usize);
+        let data_offset = usize::from(fixed.u16()?);
+        let data_length = fixed.u32()? as usize;
         let length = match next {
             0 => list.remaining(),
             _ if !next.is_multiple_of(8) => return Err(DecodeError::Misaligned),

@@ -105,8 +105,10 @@ impl Message for CreateRequest {
         let share_access = ShareAccess(r.u32()?);
         let create_disposition = CreateDisposition(r.u32()?);
         let create_options = CreateOptions(r.u32()?);
-        let (name_offset, name_length) = (usize::from(r.u16()?), usize::from(r.u16()?));
-        let (contexts_offset, contexts_length) = (r.u32()? as usize, r.u32()? as usize);
+        let name_offset = usize::from(r.u16()?);
+        let name_length = usize::from(r.u16()?);
+        let contexts_offset = r.u32()? as usize;
+        let contexts_length = r.u32()? as usize;
         Ok(CreateRequest {
             security_flags,
             requested_oplock_level,
@@ -132,8 +134,10 @@ impl Message for CreateRequest {
         w.u32(self.share_access.0);
         w.u32(self.create_disposition.0);
         w.u32(self.create_options.0);
-        let (name_offset, name_length) = (w.slot16(), w.slot16());
-        let (contexts_offset, contexts_length) = (w.slot32(), w.slot32());
+        let name_offset = w.slot16();
+        let name_length = w.slot16();
+        let contexts_offset = w.slot32();
+        let contexts_length = w.slot32();
         w.fill16_here(name_offset);
         let name = w.measured(|w| w.utf16(&self.name));
         w.fill16(name_length, name);
@@ -184,13 +188,17 @@ impl Message for CreateResponse {
         let oplock_level = OplockLevel(r.u8()?);
         let flags = CreateResponseFlags(r.u8()?);
         let create_action = create_action(&mut r)?;
-        let (creation_time, last_access_time) = (r.file_time()?, r.file_time()?);
-        let (last_write_time, change_time) = (r.file_time()?, r.file_time()?);
-        let (allocation_size, end_of_file) = (r.u64()?, r.u64()?);
+        let creation_time = r.file_time()?;
+        let last_access_time = r.file_time()?;
+        let last_write_time = r.file_time()?;
+        let change_time = r.file_time()?;
+        let allocation_size = r.u64()?;
+        let end_of_file = r.u64()?;
         let file_attributes = FileAttributes(r.u32()?);
         r.skip(4)?;
         let file_id = file_id(&mut r)?;
-        let (contexts_offset, contexts_length) = (r.u32()? as usize, r.u32()? as usize);
+        let contexts_offset = r.u32()? as usize;
+        let contexts_length = r.u32()? as usize;
         let contexts = r.part(contexts_offset, contexts_length)?;
         Ok(CreateResponse {
             oplock_level,
@@ -222,7 +230,8 @@ impl Message for CreateResponse {
         w.u32(self.file_attributes.0);
         w.u32(0);
         put_file_id(w, self.file_id);
-        let (contexts_offset, contexts_length) = (w.slot32(), w.slot32());
+        let contexts_offset = w.slot32();
+        let contexts_length = w.slot32();
         if self.contexts.is_empty() {
             return;
         }

@@ -127,9 +127,13 @@ impl Message for NegotiateResponse {
         let contexts_count = r.u16()?;
         let server_guid = r.guid()?;
         let capabilities = GlobalCapabilities(r.u32()?);
-        let (max_transact_size, max_read_size, max_write_size) = (r.u32()?, r.u32()?, r.u32()?);
-        let (system_time, server_start_time) = (r.file_time()?, r.file_time()?);
-        let (offset, length) = (usize::from(r.u16()?), usize::from(r.u16()?));
+        let max_transact_size = r.u32()?;
+        let max_read_size = r.u32()?;
+        let max_write_size = r.u32()?;
+        let system_time = r.file_time()?;
+        let server_start_time = r.file_time()?;
+        let offset = usize::from(r.u16()?);
+        let length = usize::from(r.u16()?);
         let contexts_offset = r.u32()? as usize;
         let contexts = if dialect_revision == Dialect::SMB_3_1_1 {
             NegotiateContexts::decode(&r, contexts_offset, contexts_count)?
@@ -163,7 +167,8 @@ impl Message for NegotiateResponse {
         w.u32(self.max_write_size);
         w.file_time(self.system_time);
         w.file_time(self.server_start_time);
-        let (offset, length) = (w.slot16(), w.slot16());
+        let offset = w.slot16();
+        let length = w.slot16();
         let contexts_offset = w.slot32();
         w.fill16_here(offset);
         w.fill16(length, self.security_buffer.len());

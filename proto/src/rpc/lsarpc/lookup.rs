@@ -162,7 +162,8 @@ fn encode_array(length: usize, w: &mut NdrWriter) {
 
 /// Appends the number of translated entries, and the status that follows from it.
 fn finish(found: impl Iterator<Item = SidUse>, mut w: NdrWriter) -> Vec<u8> {
-    let (mut mapped, mut all) = (0, 0);
+    let mut mapped = 0;
+    let mut all = 0;
     for used_for in found {
         all += 1;
         mapped += u32::from(used_for != SidUse::UNKNOWN);
@@ -245,7 +246,8 @@ mod tests {
     #[test]
     fn nothing_found() {
         let unknown = TranslatedSid { used_for: SidUse::UNKNOWN, sid: None, domain: None };
-        let (domains, form) = (Vec::new(), SidForm::Relative);
+        let domains = Vec::new();
+        let form = SidForm::Relative;
         let stub = LookupNamesResponse { domains, sids: vec![unknown], form }.encode();
         let status = NtStatus::NONE_MAPPED.0.to_le_bytes();
         assert_eq!(stub[stub.len() - 4..], status);

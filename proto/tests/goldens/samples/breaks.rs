@@ -21,7 +21,8 @@ pub fn samples() -> Vec<Sample> {
         ..LeaseBreakNotification::default()
     };
     let op = Opcode::OPLOCK_BREAK;
-    let (asked, answered) = ("oplock_break_acknowledgment", "oplock_break_response");
+    let asked = "oplock_break_acknowledgment";
+    let answered = "oplock_break_response";
     use {OplockBreakAcknowledgment as Ack, OplockBreakResponse as Response};
     vec![
         request(asked, "oplock", "lowers an oplock", op, Ack::Oplock(oplock)),

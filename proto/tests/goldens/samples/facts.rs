@@ -28,7 +28,8 @@ fn directory() -> Vec<Sample> {
         file_id: FILE_ID,
         completion_filter: CompletionFilter::FILE_NAME | CompletionFilter::LAST_WRITE,
     };
-    let (query, notify) = (Opcode::QUERY_DIRECTORY, Opcode::CHANGE_NOTIFY);
+    let query = Opcode::QUERY_DIRECTORY;
+    let notify = Opcode::CHANGE_NOTIFY;
     let entries = QueryDirectoryResponse { output: OUTPUT };
     let changes = ChangeNotifyResponse { output: OUTPUT };
     let too_many = response_header(notify, NtStatus::NOTIFY_ENUM_DIR);
@@ -68,7 +69,8 @@ fn info() -> Vec<Sample> {
         file_id: FILE_ID,
         buffer: OUTPUT,
     };
-    let (query, set) = (Opcode::QUERY_INFO, Opcode::SET_INFO);
+    let query = Opcode::QUERY_INFO;
+    let set = Opcode::SET_INFO;
     let overflow = response_header(query, NtStatus::BUFFER_OVERFLOW);
     let output = || QueryInfoResponse { output: OUTPUT };
     vec![

@@ -45,7 +45,8 @@ fn copy() -> SrvCopychunkCopy {
 
 #[expect(clippy::too_many_lines, reason = "a list of samples")]
 pub fn samples() -> Vec<Sample> {
-    let (capabilities, security_mode) = (GlobalCapabilities(0x7F), SecurityMode::SIGNING_ENABLED);
+    let capabilities = GlobalCapabilities(0x7F);
+    let security_mode = SecurityMode::SIGNING_ENABLED;
     let offered = ValidateNegotiateInfoRequest {
         capabilities,
         guid: guid(0x10),

@@ -61,7 +61,8 @@ async fn serve(settings: MetricsSettings, service: Arc<AdminService>) {
                 continue;
             }
         };
-        let (settings, service) = (settings.clone(), service.clone());
+        let settings = settings.clone();
+        let service = service.clone();
         tokio::spawn(async move {
             if timeout(CONNECTION_WAIT, answer_one(stream, &settings, &service)).await.is_err() {
                 tracing::debug!("metrics: a client did not read its answer in time");

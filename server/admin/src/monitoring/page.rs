@@ -292,7 +292,8 @@ mod tests {
         };
         let row = OpcodeCounts { opcode: Opcode::READ, times: times.read(), errors: 3 };
         let counts = Counts { opcodes: vec![row], read_bytes: 7, ..Counts::default() };
-        let (commits, syncs) = (times.read(), DurationCounts::default());
+        let commits = times.read();
+        let syncs = DurationCounts::default();
         let mut registry = Registry::with_prefix("holdfast");
         registry.register_collector(Box::new(Page { status, counts, commits, syncs }));
         let mut page = String::new();

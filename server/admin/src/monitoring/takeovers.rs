@@ -68,7 +68,8 @@ mod tests {
         let cluster = LocalCluster::new();
         cluster.join(NodeId(2));
         let life = cluster.state().node(NodeId(2)).unwrap().life(NodeId(2));
-        let (mut last_live, begun) = (LastLive::default(), Instant::now());
+        let mut last_live = LastLive::default();
+        let begun = Instant::now();
         let mut look =
             |second| last_live.look(&cluster.state(), begun + Duration::from_secs(second));
         assert!(look(0).is_empty());

@@ -120,7 +120,8 @@ impl Step {
 /// Settings of the cluster that were never changed give way to those of the file.
 fn cluster_step(file: &SettingsFile, state: &State, kind: impl Fn(Option<bool>) -> Kind) -> Step {
     let part = file.cluster();
-    let (required, accept_unencrypted) = (part.encryption_required, part.accept_unencrypted);
+    let required = part.encryption_required;
+    let accept_unencrypted = part.accept_unencrypted;
     let now = (state.cluster().is_some_and(|it| it.encrypt_data), !state.rejects_unencrypted());
     let known = match now {
         _ if now == (required, accept_unencrypted) => Some(true),
@@ -152,7 +153,8 @@ fn share_step(
     state: &State,
     kind: impl Fn(Option<bool>) -> Kind,
 ) -> Result<Step, Status> {
-    let (settings, entries) = (share.settings(), share.access());
+    let settings = share.settings();
+    let entries = share.access();
     let name = settings.name.clone();
     let what = format!("share \"{name}\"");
     settings.check_modes().map_err(|why| Status::invalid_argument(format!("{what}: {why}")))?;
@@ -205,11 +207,13 @@ fn group_step(
     let mut commands = vec![Command::ImportGroup { name: name.clone(), sid: group.sid.clone() }];
     let names = |names: &[&FoldedName]| names.iter().map(|name| name.as_str().to_owned()).collect();
     for added in Vec::from_iter(wanted.difference(&members)).chunks(limits::CHANGED_MEMBERS) {
-        let (group, removed) = (name.clone(), Vec::new());
+        let group = name.clone();
+        let removed = Vec::new();
         commands.push(Command::ChangeMembers { group, added: names(added), removed });
     }
     for removed in Vec::from_iter(members.difference(&wanted)).chunks(limits::CHANGED_MEMBERS) {
-        let (group, added) = (name.clone(), Vec::new());
+        let group = name.clone();
+        let added = Vec::new();
         commands.push(Command::ChangeMembers { group, added, removed: names(removed) });
     }
     let step = Step::new(format!("group \"{name}\""), kind(is_same), commands);
@@ -376,7 +380,8 @@ mod tests {
         let settings = ShareSettings { name: "plans".to_owned(), ..ShareSettings::default() };
         cluster.apply(Command::PutShare { settings, replace: false });
         cluster.apply(Command::SetEncryption { required: true, accept_unencrypted: true });
-        let (name, jane) = ("staff".to_owned(), vec!["jane".to_owned()]);
+        let name = "staff".to_owned();
+        let jane = vec!["jane".to_owned()];
         cluster.apply(Command::PutGroup { name: name.clone() });
         cluster.apply(Command::ChangeMembers { group: name, added: jane, removed: Vec::new() });
         let settings = DomainSettings {
@@ -413,7 +418,8 @@ mod tests {
             groups_of(&state, cluster_id, state.user_by_name(user).unwrap()).contains(&sid)
         };
         assert!(holds("jane") && !holds("jim"));
-        let (group, added) = ("staff".to_owned(), vec!["jim".to_owned()]);
+        let group = "staff".to_owned();
+        let added = vec!["jim".to_owned()];
         new.apply(Command::ChangeMembers { group, added, removed: Vec::new() });
         assert!(holds("jim"));
         assert_eq!(kinds(&Plan::new(&file, &new.state(), false).unwrap())[4], Kind::Differs);

@@ -141,7 +141,8 @@ async fn cluster(arguments: DevArguments) -> CommandResult {
     if let Some(file) = &arguments.ready_file {
         remove_stale(file)?;
     }
-    let (dir, tls) = (arguments.dir.as_deref(), arguments.tls);
+    let dir = arguments.dir.as_deref();
+    let tls = arguments.tls;
     let ports = ClientPorts {
         smb: arguments.smb_port,
         witness: arguments.witness_port,

@@ -30,7 +30,8 @@ impl DevPage {
     ) -> io::Result<DevPage> {
         let port = cluster.nodes.addresses().values().next().map_or(0, SocketAddr::port);
         let start = async |address: SocketAddr| {
-            let (cluster, timeline) = (Arc::clone(&cluster), Arc::clone(&timeline));
+            let cluster = Arc::clone(&cluster);
+            let timeline = Arc::clone(&timeline);
             Proxy::start(address, cluster, timeline, password).await
         };
         let proxy = match start((SHARED, port).into()).await {

@@ -25,7 +25,8 @@ pub fn welcome(
     page: &DevPage,
     took: Duration,
 ) -> String {
-    let (first, second) = (layout.address(NodeId(1)), layout.address(NodeId(2)));
+    let first = layout.address(NodeId(1));
+    let second = layout.address(NodeId(2));
     let root = layout.root().display();
     let share = &settled.share;
     let user = &settled.user;

@@ -302,7 +302,8 @@ mod tests {
         let timeline = Arc::new(Timeline::new());
         let board = Board::endless(Arc::clone(&timeline));
         assert!(board.html().0.contains("Nothing has gone wrong yet"));
-        let (one, two) = (NodeId(1), NodeId(2));
+        let one = NodeId(1);
+        let two = NodeId(2);
         timeline.note(Event::Struck { fault: Fault::Crash, moment: None, node: one });
         assert!(board.html().0.contains("data-busy"));
         timeline.note(Event::Fenced { node: one, by: two });

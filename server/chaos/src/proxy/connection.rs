@@ -231,7 +231,8 @@ impl Connection {
             self.shared.observer.lock().request(self.id, moment, part);
         }
         for mut strike in strikes {
-            let (fault, mut node) = (strike.fault, self.node);
+            let fault = strike.fault;
+            let mut node = self.node;
             if fault.has_target() {
                 node = self.shared.cluster.target(strike.node, node).await;
                 strike.node = Target::Node(node);
@@ -253,7 +254,9 @@ impl Connection {
             };
             self.shared.leave(struck);
             // A task of its own: the connection may end with its node, and the fault must go on.
-            let (cluster, strike, node) = (Arc::clone(&self.shared.cluster), *strike, self.node);
+            let cluster = Arc::clone(&self.shared.cluster);
+            let strike = *strike;
+            let node = self.node;
             let _ = tokio::spawn(async move { cluster.strike(&strike, node).await }).await;
             return Ok(());
         }
@@ -327,7 +330,9 @@ impl Connection {
         let Some(opened) = state.conversation.open(&frame, Sender::Server) else {
             return Ok((frame, Delivery::Once));
         };
-        let (mut delivery, mut is_changed, mut served) = (Delivery::Once, false, Vec::new());
+        let mut delivery = Delivery::Once;
+        let mut is_changed = false;
+        let mut served = Vec::new();
         let mut messages = Vec::with_capacity(opened.messages.len());
         for part in &opened.messages {
             state.conversation.note_response(part);
@@ -345,7 +350,8 @@ impl Connection {
                 Some(Effect::Delay(until)) => delivery = Delivery::At(until),
                 Some(Effect::Repeat) => delivery = Delivery::Twice,
                 Some(Effect::Refuse(command, status)) => {
-                    (header.command, header.status) = (command, status);
+                    header.command = command;
+                    header.status = status;
                     is_changed = true;
                     let message = response_message(&ErrorResponse::default().into(), &header);
                     let refusal = Part { header, message: message.clone().into() };

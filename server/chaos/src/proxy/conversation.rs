@@ -239,7 +239,8 @@ impl Conversation {
 
 impl Terms {
     fn of(response: &NegotiateResponse) -> Terms {
-        let (signing, encryption) = (&response.contexts.signing, &response.contexts.encryption);
+        let signing = &response.contexts.signing;
+        let encryption = &response.contexts.encryption;
         let signing = signing.as_ref().and_then(|chosen| chosen.signing_algorithms.first());
         let signing = signing.and_then(|algorithm| SigningAlgorithm::from_wire(algorithm.0));
         let cipher = encryption.as_ref().and_then(|chosen| chosen.ciphers.first());

@@ -96,7 +96,10 @@ impl Observer {
     pub fn request(&mut self, connection: u64, moment: Moment, part: &Part) {
         let command = part.header.command;
         let Ok(request) = Request::decode(command, &part.message) else { return };
-        let (mut file, mut offset, mut lease, mut name) = (None, 0, None, String::new());
+        let mut file = None;
+        let mut offset = 0;
+        let mut lease = None;
+        let mut name = String::new();
         match &request {
             Request::Create(create) => {
                 name.clone_from(&create.name);
@@ -146,7 +149,8 @@ impl Observer {
 
     /// Notes a response before the client gets it.
     pub fn response(&mut self, connection: u64, part: &Part) {
-        let (header, status) = (&part.header, part.header.status);
+        let header = &part.header;
+        let status = part.header.status;
         if status == NtStatus::PENDING {
             return;
         }
@@ -198,7 +202,8 @@ impl Observer {
             Wanted::Oplock(file) => **id == file && open.oplock > OplockLevel::LEVEL_II,
         });
         if let Some((_, open)) = open {
-            let (name, since) = (open.name.clone(), Instant::now());
+            let name = open.name.clone();
+            let since = Instant::now();
             self.breaks.push(Break { wanted, connection, name, since });
         }
     }

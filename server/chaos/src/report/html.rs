@@ -25,7 +25,8 @@ pub fn page(report: &Report) -> String {
     let command: Vec<String> =
         report.command.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let command = escape(command.join(" ")).into_owned();
-    let (mut page, mut rest) = (String::new(), PAGE);
+    let mut page = String::new();
+    let mut rest = PAGE;
     for (place, text) in [
         ("STYLE", story::STYLE.to_owned()),
         ("SUMMARY", summary),

@@ -211,7 +211,8 @@ mod tests {
         let forms = Forms { json: false, junit: None, html: None };
         let command = vec!["sh".into(), "-c".into(), "echo '<ROUNDS>'".into()];
         let mut report = Report::new(forms, command, String::new(), None).unwrap();
-        let (ready_in, unfit) = (Duration::from_secs(1), Vec::new());
+        let ready_in = Duration::from_secs(1);
+        let unfit = Vec::new();
         report.setup = Some(Setup { seed: 7, ready_in, unfit, impossible: None });
         report.rounds.push(round);
         report

@@ -94,8 +94,11 @@ fn push_gap(lines: &mut String, time: Duration, missing: u64) {
 fn push_time(lines: &mut String, since_1970: Duration) {
     let seconds = i64::try_from(since_1970.as_secs()).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (date, (hour, minute, second)) = (at.date(), at.to_hms());
-    let (year, month, day) = (date.year(), u8::from(date.month()), date.day());
+    let date = at.date();
+    let (hour, minute, second) = at.to_hms();
+    let year = date.year();
+    let month = u8::from(date.month());
+    let day = date.day();
     let millis = since_1970.subsec_millis();
     let _ = write!(
         lines,
@@ -152,7 +155,8 @@ mod tests {
         let (disk, written) = mpsc::sync_channel(0);
         let dropped = Arc::new(AtomicU64::new(0));
         let log = start(SlowDisk(disk), Arc::clone(&dropped)).unwrap();
-        let (all, began) = (3 * WAITING_MAX, Instant::now());
+        let all = 3 * WAITING_MAX;
+        let began = Instant::now();
         for _ in 0..all {
             if log.try_send(event("f")).is_err() {
                 dropped.fetch_add(1, Ordering::Relaxed);
@@ -161,7 +165,8 @@ mod tests {
         assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
         drop(log);
         let text: String = written.iter().collect();
-        let (mut told, mut missing) = (0, 0);
+        let mut told = 0;
+        let mut missing = 0;
         for line in text.lines() {
             match line.split_once("\"events\": ") {
                 Some((_, count)) => {

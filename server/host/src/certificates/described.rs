@@ -67,7 +67,8 @@ pub fn read(certificate: &[u8]) -> Option<Described> {
     let _algorithm = fields.take(SEQUENCE)?;
     let _issuer = fields.take(SEQUENCE)?;
     let mut validity = Der(fields.take(SEQUENCE)?);
-    let (not_before, not_after) = (validity.time()?, validity.time()?);
+    let not_before = validity.time()?;
+    let not_after = validity.time()?;
     let mut names = Vec::new();
     while let Some(tag) = fields.tag() {
         let field = fields.take(tag)?;

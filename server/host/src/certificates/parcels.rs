@@ -120,7 +120,9 @@ mod tests {
         let clock = Arc::new(SetClock(Mutex::new(Duration::from_secs(1_000_000))));
         let path = scratch.path().join("parcels");
         let parcels = ParcelFolder::at(path.clone(), clock.clone());
-        let (first, second, third) = ([1; 16], [2; 16], [3; 16]);
+        let first = [1; 16];
+        let second = [2; 16];
+        let third = [3; 16];
         assert_eq!(parcels.take(&first).unwrap(), None);
         parcels.put(&first, b"one", Duration::from_secs(60)).unwrap();
         parcels.put(&second, b"two", Duration::from_secs(60)).unwrap();

@@ -293,7 +293,8 @@ fn read_peers(
     cluster: &Section<'_>,
     plain: bool,
 ) -> (Option<BTreeMap<NodeId, SocketAddr>>, BTreeSet<NodeId>) {
-    let (mut peers, mut arbiters) = (BTreeMap::new(), BTreeSet::new());
+    let mut peers = BTreeMap::new();
+    let mut arbiters = BTreeSet::new();
     let entries = cluster.sections("peer");
     if entries.is_empty() {
         cluster.wrong(

@@ -130,7 +130,8 @@ impl FenceLog {
         now: Duration,
         why: String,
     ) {
-        let (mut failures, about) = (self.failures.lock(), (life, volume));
+        let mut failures = self.failures.lock();
+        let about = (life, volume);
         let attempts = failures.get(&about).map_or(0, |failure| failure.attempts) + 1;
         failures.insert(about, FenceFailure { life, volume, attempts, last: now, why });
         if failures.len() > RECORDS_MAX
@@ -167,7 +168,8 @@ mod tests {
     #[test]
     fn failures_are_counted_until_there_is_a_proof() {
         let log = FenceLog::default();
-        let (one, two) = (Some(VolumeId(1)), Some(VolumeId(2)));
+        let one = Some(VolumeId(1));
+        let two = Some(VolumeId(2));
         let failure = |volume, attempts, last, why: &str| FenceFailure {
             life: life(1),
             volume,

@@ -110,7 +110,8 @@ impl NodeFolder {
             members: config.peers.iter().map(|(id, at)| (*id, at.to_string())).collect(),
             arbiters: config.arbiters.clone(),
         };
-        let (kv, disk) = (stores.kv, stores.disk);
+        let kv = stores.kv;
+        let disk = stores.disk;
         let begun = match beginning {
             Beginning::Founds => Folder::create(kv, disk, config.id, &founding).await,
             Beginning::Joins => Folder::prepare(kv, disk, config.id, &founding).await,

@@ -106,7 +106,8 @@ impl NodeFolder {
 
 /// Adds the path of a file to an error.
 pub fn with_path(path: &Path, error: &io::Error) -> io::Error {
-    let (kind, text) = (error.kind(), error.to_string());
+    let kind = error.kind();
+    let text = error.to_string();
     let shown = path.display().to_string();
     io::Error::new(kind, if text.contains(&shown) { text } else { format!("{shown}: {text}") })
 }

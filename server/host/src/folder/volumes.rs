@@ -51,7 +51,8 @@ impl VolumeNotes {
     /// The reason why this is not the expected volume, as text for people.
     pub fn recognise(&self) -> Result<Recognised, String> {
         let told = read(&self.mark)?;
-        let (root, found) = (self.describe_root(), VolumeMark::read(&self.path));
+        let root = self.describe_root();
+        let found = VolumeMark::read(&self.path);
         let found = found.map_err(|error| format!("is not there: {error}. Is it mounted?"))?;
         let adopt = format!("«holdfast cluster adopt-volume {}»", self.volume.0);
         let Some(found) = found else {

@@ -120,7 +120,8 @@ fn sid(who: &str) -> Sid {
 
 fn descriptor((owner, list): (&str, &str)) -> SecurityDescriptor {
     let ace = |entry: Entry<'_>| {
-        let (sid, mask) = (sid(entry.who), entry.mask());
+        let sid = sid(entry.who);
+        let mask = entry.mask();
         let ace = if entry.allows { Ace::allow(sid, mask) } else { Ace::deny(sid, mask) };
         let flags = if entry.counts_here() { AceFlags::NONE } else { AceFlags::INHERIT_ONLY };
         Ace { flags, ..ace }
@@ -134,7 +135,9 @@ fn descriptor((owner, list): (&str, &str)) -> SecurityDescriptor {
 
 #[test]
 fn three_hundred_cases_get_the_grants_of_the_specification() {
-    let (mut cases, mut allowed, mut wrong) = (0, 0, Vec::new());
+    let mut cases = 0;
+    let mut allowed = 0;
+    let mut wrong = Vec::new();
     for share in SHARES {
         let share_entries: Vec<ShareEntry> = entries(share)
             .into_iter()

@@ -161,8 +161,8 @@ mod tests {
 
     #[test]
     fn a_list_is_propagated_only_if_that_was_asked_for() {
-        let (done, asked) =
-            (SecurityControl::DACL_AUTO_INHERITED, SecurityControl::DACL_AUTO_INHERIT_REQ);
+        let done = SecurityControl::DACL_AUTO_INHERITED;
+        let asked = SecurityControl::DACL_AUTO_INHERIT_REQ;
         let control =
             |given| set(read_by_all(given), SecurityInformation::DACL).control & (done | asked);
         assert_eq!(control(done), SecurityControl::NONE);

@@ -79,7 +79,8 @@ mod tests {
     fn a_group_for_denials_only_denies_and_neither_grants_nor_owns() {
         let [jane, staff] = [1000, 1300].map(|last| Sid::new(5, &[21, 1, 2, 3, last]));
         let token = Token { deny_only: std::slice::from_ref(&staff), ..Token::new(&jane, &[]) };
-        let (read, write) = (AccessMask::READ_DATA, AccessMask::WRITE_DATA);
+        let read = AccessMask::READ_DATA;
+        let write = AccessMask::WRITE_DATA;
         let all = || Ace::allow(Sid::everyone(), read | write);
         for (aces, expected) in [
             (vec![Ace::allow(staff.clone(), read)], AccessMask::NONE),

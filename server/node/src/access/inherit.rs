@@ -82,10 +82,8 @@ impl Made {
     /// object, and one that it passes on.
     fn inherit(&self, ace: &Ace) -> [Option<Ace>; 2] {
         let with = |ace: &Ace, flags| Ace { flags: flags | self.mark, ..ace.clone() };
-        let (files, directories) = (
-            ace.flags.contains(AceFlags::OBJECT_INHERIT),
-            ace.flags.contains(AceFlags::CONTAINER_INHERIT),
-        );
+        let files = ace.flags.contains(AceFlags::OBJECT_INHERIT);
+        let directories = ace.flags.contains(AceFlags::CONTAINER_INHERIT);
         let here = self.meant(ace);
         if !self.directory {
             return [files.then(|| with(&here, AceFlags::NONE)), None];

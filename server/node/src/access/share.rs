@@ -17,7 +17,8 @@ pub fn granted_by_share(entries: &[ShareEntry], token: Token<'_>) -> AccessMask 
     if entries.is_empty() {
         return AccessMask::FILE_ALL;
     }
-    let (mut allowed, mut denied) = (AccessMask::NONE, AccessMask::NONE);
+    let mut allowed = AccessMask::NONE;
+    let mut denied = AccessMask::NONE;
     for entry in entries {
         match entry.denied {
             true if token.is_denied_as(&entry.sid) => denied |= entry.access,
@@ -36,7 +37,8 @@ mod tests {
 
     #[test]
     fn denials_count_before_grants_and_no_entry_means_everybody() {
-        let (jane, staff) = (Sid::new(5, &[21, 1, 2, 3, 1000]), Sid::new(5, &[21, 1, 2, 3, 1001]));
+        let jane = Sid::new(5, &[21, 1, 2, 3, 1000]);
+        let staff = Sid::new(5, &[21, 1, 2, 3, 1001]);
         let token = Token::new(&jane, std::slice::from_ref(&staff));
         let entry = |sid: &Sid, access, denied| ShareEntry { sid: sid.clone(), access, denied };
         assert_eq!(granted_by_share(&[], token), AccessMask::FILE_ALL);

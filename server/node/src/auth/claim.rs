@@ -135,8 +135,8 @@ impl Claim {
             None => Vec::new(),
             Some(list) => {
                 let direction = |d| SessionSecurity::new(&session_key, message.flags, d);
-                let (client, server) =
-                    (direction(Direction::ClientToServer), direction(Direction::ServerToClient));
+                let client = direction(Direction::ClientToServer);
+                let server = direction(Direction::ServerToClient);
                 last_token(list, client, server)?
             }
         };

@@ -152,9 +152,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_directory_is_asked_once_until_its_answer_is_old() {
-        let (names, second) = (DomainNames::default(), Duration::from_secs(1));
-        let (staff, nobody) =
-            (DomainQuestion::name("HF", "staff"), DomainQuestion::name("HF", "x"));
+        let names = DomainNames::default();
+        let second = Duration::from_secs(1);
+        let staff = DomainQuestion::name("HF", "staff");
+        let nobody = DomainQuestion::name("HF", "x");
         assert_eq!(names.known(&staff), Some(None), "there is no directory");
         let directory = Arc::<Directory>::default();
         names.set_directory(directory.clone());

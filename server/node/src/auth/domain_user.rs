@@ -31,7 +31,8 @@ impl DomainUser {
     /// Derives the user from the data in a ticket. `is_own`: the user belongs to the domain of the cluster, whose Domain
     /// Admins are administrators here. `administrators` are further groups with this right.
     pub fn new(info: LogonInformation, is_own: bool, administrators: &[Sid]) -> DomainUser {
-        let (mut groups, mut deny_only) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut deny_only = Vec::new();
         for group in info.groups.into_iter().filter(|group| !belongs_to_a_machine(&group.sid)) {
             if group.enabled {
                 groups.push(group.sid);

@@ -49,7 +49,8 @@ fn of_file(change: &Change) -> Vec<Event<'_>> {
             vec![event(FileAction::REMOVED, place, named(*directory))]
         }
         Change::Renamed { from, to, directory, replaced } => {
-            let (name, stays) = (named(*directory), from.parent == to.parent);
+            let name = named(*directory);
+            let stays = from.parent == to.parent;
             match (replaced, stays) {
                 // One name is gone, and the other one now denotes another file.
                 (true, _) => vec![
@@ -138,9 +139,12 @@ mod tests {
 
     #[test]
     fn a_rename_is_reported_depending_on_its_target() {
-        let (from, near, far) = (place(&[0], 1, "a/b"), place(&[0], 1, "a/c"), place(&[], 0, "c"));
+        let from = place(&[0], 1, "a/b");
+        let near = place(&[0], 1, "a/c");
+        let far = place(&[], 0, "c");
         let told = |to: &Place, replaced| {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             let change = Change::Renamed { from, to, directory: false, replaced };
             events(&change).iter().map(|event| event.action.name().unwrap()).collect::<Vec<_>>()
         };

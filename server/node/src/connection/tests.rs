@@ -96,7 +96,8 @@ async fn reading_pauses_while_the_outbox_is_full() {
 #[test]
 fn requests_with_interim_responses_are_limited_by_their_charges() {
     let connection = accepted(&Arc::default());
-    let (header, large) = (Header::request(Opcode::WRITE, 0), Pending::new(128));
+    let header = Header::request(Opcode::WRITE, 0);
+    let large = Pending::new(128);
     connection.requests.lock().charges = 9 * 128;
     connection.requests.lock().set_working(9 * 128, &connection.load);
     let mut waiting = 0;
@@ -159,7 +160,8 @@ async fn a_notification_on_a_closed_connection_is_not_sent() {
 #[test]
 fn an_overloaded_node_reads_no_more_than_its_share_from_each_connection() {
     let load = Arc::default();
-    let (third, modest) = (logged_on(&load), logged_on(&load));
+    let third = logged_on(&load);
+    let modest = logged_on(&load);
     let others = overload(&load);
     let mut reads = 0;
     while has_room(&third) {

@@ -228,7 +228,8 @@ pub async fn answer(node: &Arc<Node>, benches: &Benches, question: &[u8]) -> Pee
             reply::Kind::NodeReport(encoded(node.cluster.life().node, &own))
         }
         Some(request::Kind::MoveClient(asked)) => {
-            let (state, to) = (node.cluster.state(), NodeId(asked.to));
+            let state = node.cluster.state();
+            let to = NodeId(asked.to);
             let client = asked.address.parse::<IpAddr>().ok();
             let moved = client.map_or(0, |client| {
                 node.witness.move_client(&state, client, NodeId(asked.from), to)
@@ -277,7 +278,8 @@ fn clients_of(node: &Node) -> Vec<pb::Client> {
 
 fn registered_at(node: &Node) -> Vec<pb::Registered> {
     let registered = node.witness.registrants().into_iter().filter_map(|(by, used)| {
-        let (address, node) = (by.client.to_string(), used?.0);
+        let address = by.client.to_string();
+        let node = used?.0;
         Some(pb::Registered { address, node, name: by.client_name })
     });
     registered.collect()

@@ -39,15 +39,19 @@ pub struct ClockFigures {
 
 /// Watches both clocks for a tenth of a second.
 pub async fn probe(clock: &dyn Clock) -> ClockFigures {
-    let (begun, boot, wall) = (Instant::now(), clock.boot(), clock.wall());
-    let (mut backward, mut last) = (0, boot);
+    let begun = Instant::now();
+    let boot = clock.boot();
+    let wall = clock.wall();
+    let mut backward = 0;
+    let mut last = boot;
     for _ in 0..READINGS {
         let now = clock.boot();
         backward += u32::from(now < last);
         last = now;
     }
     sleep(WATCH).await;
-    let (boot_after, wall_after) = (clock.boot(), clock.wall());
+    let boot_after = clock.boot();
+    let wall_after = clock.wall();
     backward += u32::from(boot_after < last);
     let advanced = boot_after.saturating_sub(boot);
     ClockFigures {

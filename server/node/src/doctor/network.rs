@@ -61,7 +61,8 @@ pub async fn probe(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Pa
     let mut silent = 0;
     while figures.asked < QUESTIONS && silent < GIVE_UP {
         figures.asked += 1;
-        let (begun, wall) = (Instant::now(), clock.wall());
+        let begun = Instant::now();
+        let wall = clock.wall();
         let question = PeerRequest::Examine(answering::read_clocks());
         let answer = cluster.ask(node, question, ANSWER_WAIT).await;
         let round_trip = begun.elapsed();

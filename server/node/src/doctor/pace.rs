@@ -62,7 +62,8 @@ pub async fn probe(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Pa
 async fn read(cluster: &dyn Cluster, clock: &dyn Clock, node: NodeId) -> Option<Reading> {
     let mut best: Option<Reading> = None;
     for _ in 0..QUESTIONS {
-        let (begun, ours) = (Instant::now(), clock.boot());
+        let begun = Instant::now();
+        let ours = clock.boot();
         let question = PeerRequest::Examine(answering::read_clocks());
         let answer = cluster.ask(node, question, ANSWER_WAIT).await;
         let round_trip = begun.elapsed();

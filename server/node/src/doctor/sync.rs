@@ -63,7 +63,8 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncFigures
     let measured = async {
         file.set_len(BLOCK as u64 * BLOCKS).await?;
         file.sync_data().await?;
-        let (begun, mut syncs) = (clock.boot(), Vec::with_capacity(SYNCS_MAX));
+        let begun = clock.boot();
+        let mut syncs = Vec::with_capacity(SYNCS_MAX);
         while syncs.len() < SYNCS_MAX {
             let number = syncs.len() as u64;
             let block = [number as u8 ^ 0x5a; BLOCK];
@@ -88,7 +89,8 @@ pub async fn probe(disk: &dyn Disk, clock: &dyn Clock) -> io::Result<SyncFigures
 
 /// Judges a disk's syncs. `what` names it, such as «log» or «volume 1».
 pub fn judge(what: &str, figures: &SyncFigures, limits: &SyncLimits) -> Finding {
-    let (median, slow) = (figures.permille(500), figures.permille(990));
+    let median = figures.permille(500);
+    let slow = figures.permille(990);
     let finding = Finding::ok(
         format!("{what}: sync"),
         format!(

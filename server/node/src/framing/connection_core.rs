@@ -137,7 +137,8 @@ impl ConnectionCore {
             }
             request.header.credit_charge = 0;
         }
-        let (id, charge) = (request.header.message_id, request.header.credit_charge);
+        let id = request.header.message_id;
+        let charge = request.header.credit_charge;
         if opcode == Opcode::CANCEL || self.window.take(id, charge) {
             return Ok(());
         }

@@ -222,7 +222,8 @@ mod tests {
         };
         assert_eq!([charge(0, 200), charge(1, 200), charge(16, 200)], [1, 1, 16]);
         assert_eq!([charge(1, 68 << 10), charge(1, (68 << 10) + 1)], [1, 2]);
-        let (unit, headers) = (limits::CREDIT_UNIT as usize, 0x100);
+        let unit = limits::CREDIT_UNIT as usize;
+        let headers = 0x100;
         assert_eq!(charge(1, 128 * unit + headers), 128);
         assert_eq!(charge(128, 128 * unit + headers), 128, "an honest one costs no more");
     }

@@ -104,7 +104,8 @@ fn cluster_user(state: &State, identity: &ServerIdentity, record: &UserRecord) -
 /// A user of the domain, whose logon may expire.
 fn domain_user(user: DomainUser, expires: Option<Duration>) -> LoggedOnUser {
     let DomainUser { name, sid, primary_group, groups, deny_only } = user;
-    let (account, primary_group) = (Account::Domain, Some(primary_group));
+    let account = Account::Domain;
+    let primary_group = Some(primary_group);
     LoggedOnUser { name, account, sid, groups, deny_only, primary_group, expires }
 }
 

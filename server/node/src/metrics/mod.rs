@@ -197,7 +197,8 @@ mod tests {
     fn lease_breaks_are_timed_until_they_are_acknowledged() {
         let metrics = Metrics::default();
         metrics.enable();
-        let (client, lease) = (ClientGuid::default(), LeaseName::Oplock(Default::default()));
+        let client = ClientGuid::default();
+        let lease = LeaseName::Oplock(Default::default());
         metrics.break_acknowledged(client, lease);
         metrics.break_sent(client, lease);
         metrics.break_acknowledged(client, lease);

@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn a_sync_delays_the_end_of_its_session_for_a_limited_time() {
         let all = Arc::<Syncs>::default();
-        let (session, begun) = (SessionId(7), Duration::from_secs(100));
+        let session = SessionId(7);
+        let begun = Duration::from_secs(100);
         let syncing = all.begin(session, begun);
         let shorter = all.begin(session, begun);
         drop(shorter);

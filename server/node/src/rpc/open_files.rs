@@ -18,13 +18,16 @@ const FILTER_MAX: usize = 1024;
 pub(super) fn enumerate(request: &FileEnumRequest, facts: &Facts<'_>) -> FileEnumResponse {
     let level = request.level;
     if let Err(status) = check(request, facts) {
-        let (entries, resume_handle) = (Vec::new(), request.resume_handle);
+        let entries = Vec::new();
+        let resume_handle = request.resume_handle;
         return FileEnumResponse { level, entries, total_entries: 0, resume_handle, status };
     }
     // The pipe has no room for more. A client that wants the rest calls again.
     let mut room = (request.preferred_maximum_length as usize).min(PIPE_BUFFER_MAX / 2);
     let mut owners = BTreeMap::new();
-    let (mut entries, mut total_entries, mut next) = (Vec::new(), 0, None);
+    let mut entries = Vec::new();
+    let mut total_entries = 0;
+    let mut next = None;
     let begin = request.resume_handle.unwrap_or(0) as usize;
     for (index, (key, open)) in facts.state.opens().enumerate().skip(begin) {
         let owner = owners.entry(&open.owner).or_insert_with(|| name_of(facts, &open.owner));
@@ -93,7 +96,8 @@ fn info(facts: &Facts<'_>, key: FileKey, open: &Open, user: &str) -> FileInfo {
 fn path(facts: &Facts<'_>, open: &Open) -> String {
     let (share, below) = facts.state.share_path(open);
     let Some(share) = share else { return below.to_owned() };
-    let (share, below) = (srvsvc::path_of(share), foreign_names::client_path(below));
+    let share = srvsvc::path_of(share);
+    let below = foreign_names::client_path(below);
     if below.is_empty() { share } else { format!("{share}\\{below}") }
 }
 

@@ -34,7 +34,8 @@ pub async fn end_unserved_session(node: Arc<Node>, session: SessionId) {
 }
 
 async fn carry_out(node: Arc<Node>, session: Arc<Session>, how: EndHow) {
-    let (node, session) = (&node, &session);
+    let node = &node;
+    let session = &session;
     for connection in session.connections() {
         connection.forget_session(session.id);
     }

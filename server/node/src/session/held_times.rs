@@ -34,7 +34,8 @@ mod tests {
     fn file_times_can_be_set_frozen_and_thawed() {
         let none = HeldTimes::default();
         let write = HeldTimes { write: true, change: false };
-        let (freeze, set) = (FileTime(u64::MAX), FileTime(5));
+        let freeze = FileTime(u64::MAX);
+        let set = FileTime(5);
         assert_eq!(none.after(set, FileTime::UNCHANGED), write);
         assert_eq!(
             write.after(FileTime::UNCHANGED, freeze),

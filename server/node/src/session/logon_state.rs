@@ -42,7 +42,8 @@ impl LogonState {
 
     /// Records a reauthentication of the same user.
     pub(super) fn renew(&mut self, expires: Option<Duration>) {
-        (self.expires, self.nobody) = (expires, false);
+        self.expires = expires;
+        self.nobody = false;
     }
 
     /// True if the user has to authenticate again. Every request asks this; the replicated state is
@@ -54,7 +55,8 @@ impl LogonState {
         state: impl FnOnce() -> Arc<State>,
     ) -> bool {
         if now.saturating_sub(self.checked) >= RECHECK {
-            (self.expired, self.checked) = (self.is_refused(user, &state()), now);
+            self.expired = self.is_refused(user, &state());
+            self.checked = now;
         }
         self.expired || self.expires.is_some_and(|end| now >= end)
     }

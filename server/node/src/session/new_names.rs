@@ -82,7 +82,8 @@ mod tests {
     async fn only_renames_to_the_same_name_are_awaited() {
         let names = NewNames::default();
         let path = |name: &str| vec!["d".to_owned(), name.to_owned()];
-        let (root, other) = (FileKey::default(), FileKey { file: 1, ..FileKey::default() });
+        let root = FileKey::default();
+        let other = FileKey { file: 1, ..FileKey::default() };
         assert!(!names.wait_known(root, &path("a")).await);
         let first = names.ask(root, &path("a"));
         let second = names.ask(root, &path("A"));

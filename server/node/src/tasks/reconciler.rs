@@ -81,7 +81,8 @@ fn end_refused_sessions(node: &Arc<Node>) {
 
 /// Items that no task works on, and how many scans have to find each.
 fn unattended(node: &Node) -> Vec<(WorkItem, u32)> {
-    let (state, life) = (node.cluster.state(), node.cluster.life());
+    let state = node.cluster.state();
+    let life = node.cluster.life();
     let intents = state.intents().filter(|(_, intent)| intent.owner == life);
     let duties = state.duties().filter(|record| record.owner == life);
     let sessions = node.active_work.unanswered(|id| node.sessions.get(id).is_some());

@@ -141,7 +141,8 @@ impl LocalCluster {
     pub fn join_on(&self, node: NodeId, boot_id: &str) {
         let mut log = self.log.lock();
         log.sequence += 1;
-        let (incarnation, sequence) = (Incarnation(0), log.sequence);
+        let incarnation = Incarnation(0);
+        let sequence = log.sequence;
         let identity = NodeIdentity {
             boot_id: boot_id.to_owned(),
             machine_version: version::NEWEST,

@@ -110,7 +110,8 @@ async fn clients_of_a_drained_node_are_spread_over_the_others() {
 async fn administrators_send_single_clients_elsewhere() {
     let (node, cluster) = cluster();
     register(&node, by(address(OTHER))).unwrap();
-    let (client, state) = (ip("198.51.100.1"), cluster.state());
+    let client = ip("198.51.100.1");
+    let state = cluster.state();
     let send = |client, from| node.witness.move_client(&state, client, from, NodeId(3));
     assert_eq!(send(client, NodeId(1)), 0, "the client uses another node");
     assert_eq!(send(ip("198.51.100.2"), OTHER), 0, "it is another client");
@@ -134,7 +135,8 @@ async fn registrations_are_limited_and_end_with_their_connections() {
     let group = node.witness.join_group(0);
     assert_eq!(node.witness.join_group(group), group);
     for number in 0..=limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX {
-        let (state, now) = (node.cluster.state(), node.clock.boot());
+        let state = node.cluster.state();
+        let now = node.clock.boot();
         let by = Registrant { group, ..by(address(OTHER)) };
         let registered = node.witness.register(&state, Guid([number as u8; 16]), by, now);
         let fits = number < limits::WITNESS_REGISTRATIONS_PER_CLIENT_MAX;

@@ -266,8 +266,10 @@ impl Call {
 
     fn tree_context(self) -> Result<Either, Failure> {
         let session = self.session.ok_or(NtStatus::USER_SESSION_DELETED)?;
-        let (node, connection) = (self.node, self.connection);
-        let (info, pending) = (self.info, self.pending);
+        let node = self.node;
+        let connection = self.connection;
+        let info = self.info;
+        let pending = self.pending;
         Ok(match self.tree.ok_or(NtStatus::NETWORK_NAME_DELETED)? {
             TreeConnect::Disk(tree) => {
                 Either::Disk(RequestContext { node, connection, info, pending, session, tree })

@@ -75,7 +75,8 @@ pub(crate) async fn run_chain(
     requests: Vec<(Inbound, Arc<Pending>)>,
 ) {
     let _guard = CloseOnPanic(connection.clone());
-    let (handed, undelivered) = (Handed::begin(), UndeliveredOpens::default());
+    let handed = Handed::begin();
+    let undelivered = UndeliveredOpens::default();
     let ready = Vec::with_capacity(requests.len());
     let apart = false;
     let open_use = OpenUse::Other;

@@ -129,7 +129,8 @@ pub(super) fn note_written(ctx: &RequestContext, path: String, changed: Completi
 /// Records that a user may not use a share.
 pub(super) fn note_refused_share(context: &SessionContext, share: &str, audit: u32) {
     if audit & AuditKind::Refusals.bit() != 0 {
-        let (user, client) = (&context.session.user, &context.connection.peer);
+        let user = &context.session.user;
+        let client = &context.connection.peer;
         let event = event(&context.node, AuditKind::Refusals, "connect", user, client);
         context.node.audit.record(AuditEvent { share: share.to_owned(), ..event });
     }

@@ -43,7 +43,8 @@ pub(super) async fn handle(
     let (file, broken) = gated_io::begin_io(ctx, open, &Io::Resize).await?;
     let done = match descriptors::enter_beside(&ctx.node, &source, &Io::Other) {
         Ok(Some(from)) => {
-            let (start, at) = (asked.source_offset, asked.target_offset);
+            let start = asked.source_offset;
+            let at = asked.target_offset;
             let share = file.copy_from(&*from, start, at, length);
             held_times::keep(open, &*file, share).await
         }

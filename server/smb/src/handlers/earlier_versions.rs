@@ -50,7 +50,8 @@ async fn was_there(
     names: &[String],
     at: FileTime,
 ) -> Result<bool, Failure> {
-    let (volume, by) = (&ctx.tree.volume, ctx.node.issuer());
+    let volume = &ctx.tree.volume;
+    let by = ctx.node.issuer();
     let found = match volume.root_at(by, share, at).await {
         Ok(_) if names.is_empty() => return Ok(true),
         Ok(root) => {

@@ -11,6 +11,7 @@ pub async fn handle(context: ConnectionContext, request: IoctlRequest) -> Handle
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
     context.connection.unheard.ask();
-    let (ctl_code, file_id) = (request.ctl_code, request.file_id);
+    let ctl_code = request.ctl_code;
+    let file_id = request.file_id;
     Ok(Reply::success(IoctlResponse { ctl_code, file_id, ..IoctlResponse::default() }))
 }

@@ -23,7 +23,8 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     let last_dot = name.iter().rposition(|c| *c == '.');
     // Reached states, as positions in the pattern. Their number limits the work, whatever the
     // pattern is.
-    let (mut reached, mut next) = (vec![false; pattern.len() + 1], vec![false; pattern.len() + 1]);
+    let mut reached = vec![false; pattern.len() + 1];
+    let mut next = vec![false; pattern.len() + 1];
     reached[0] = true;
     skip_empty(&pattern, &mut reached, &name, 0);
     for (at, c) in name.iter().enumerate() {

@@ -128,7 +128,8 @@ async fn adds(
     there: Range<u64>,
     data: &[u8],
 ) -> Result<bool, Failure> {
-    let (start, length) = (there.start, (there.end - there.start) as u32);
+    let start = there.start;
+    let length = (there.end - there.start) as u32;
     let (file, _) = gated_io::begin_io(ctx, open, &Io::Read(there)).await?;
     let kept = file.read_at(start, length).await;
     file.leave().await?;

@@ -87,7 +87,8 @@ fn leased(lease_key: Guid, lease_state: LeaseState) -> CreateRequest {
 
 async fn client(node: &Arc<Node>, number: u8) -> WireClient {
     let mut client = WireClient::connect(node);
-    (client.client_guid, client.aside) = (Guid([number; 16]), Some(Vec::new()));
+    client.client_guid = Guid([number; 16]);
+    client.aside = Some(Vec::new());
     client.negotiate().await;
     assert_eq!(client.log_on(USER, PASSWORD, SessionId(0)).await, NtStatus::SUCCESS);
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);

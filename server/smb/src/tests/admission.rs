@@ -157,7 +157,8 @@ async fn file_of(node: &Arc<Node>, name: &str, user: u32, group: u32, mode: u32)
 async fn owner_and_mode_are_judged_by_the_users_unix_ids() {
     let (node, _) = node();
     node.set_host_users(Arc::new(OneUser));
-    let (read, write) = (AccessMask::READ_DATA, AccessMask::WRITE_DATA);
+    let read = AccessMask::READ_DATA;
+    let write = AccessMask::WRITE_DATA;
     for (name, user, group, mode, may_read, may_write) in [
         ("own", 1001, 5, 0o600, true, true),
         ("read-only", 1001, 5, 0o400, true, false),

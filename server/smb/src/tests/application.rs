@@ -45,7 +45,8 @@ async fn take(client: &mut WireClient, version: Option<u64>) -> Result<FileId, N
 #[tokio::test]
 async fn a_restarted_application_closes_its_earlier_open() {
     let (node, _) = node();
-    let (mut old, mut new) = (client(&node, 1).await, client(&node, 2).await);
+    let mut old = client(&node, 1).await;
+    let mut new = client(&node, 2).await;
     let file_id = take(&mut old, None).await.expect("an open");
     let write = WriteRequest { file_id, data: "written".into(), ..Default::default() };
     assert_eq!(old.call(write.clone()).await.0.status, NtStatus::SUCCESS);
@@ -60,7 +61,8 @@ async fn a_restarted_application_closes_its_earlier_open() {
 #[tokio::test]
 async fn only_a_greater_application_version_closes_an_earlier_open() {
     let (node, _) = node();
-    let (mut old, mut new) = (client(&node, 1).await, client(&node, 2).await);
+    let mut old = client(&node, 1).await;
+    let mut new = client(&node, 2).await;
     let file_id = take(&mut old, Some(5)).await.expect("an open");
     for version in [None, Some(4), Some(5)] {
         assert_eq!(take(&mut new, version).await, Err(NtStatus::FILE_FORCED_CLOSED));

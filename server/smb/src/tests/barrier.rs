@@ -66,7 +66,8 @@ async fn send_and_cancel(client: &mut WireClient, request: impl Into<Request>) {
     let (interim, _) = client.receive().await.expect("an interim response");
     assert_eq!(interim.status, NtStatus::PENDING);
     let mut cancel = interim;
-    (cancel.command, cancel.flags) = (Opcode::CANCEL, HeaderFlags::ASYNC_COMMAND);
+    cancel.command = Opcode::CANCEL;
+    cancel.flags = HeaderFlags::ASYNC_COMMAND;
     client.send(vec![(cancel, CancelRequest.into())]).await;
 }
 

@@ -191,7 +191,8 @@ async fn an_oplock_break_names_its_open_and_uses_a_live_connection() {
         let file_id = opened(&mut holder, shared("f", OplockLevel::BATCH)).await.file_id;
         if dialect > Dialect::SMB_2_1 {
             let mut second = WireClient::connect(&node);
-            (second.dialects, second.client_guid) = (vec![dialect], holder.client_guid);
+            second.dialects = vec![dialect];
+            second.client_guid = holder.client_guid;
             second.negotiate().await;
             assert_eq!(second.bind(&holder, USER, PASSWORD).await, NtStatus::SUCCESS);
             holder.hang_up().await;
@@ -295,7 +296,8 @@ async fn a_lease_break_comes_on_any_connection_of_its_client() {
 async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late() {
     let (node, cluster) = node();
     let mut first = WireClient::on_share(&node, "data").await;
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     let mut request = leased("f", LeaseState::RWH, true);
     request.contexts.durable_request_v2 =
         Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
@@ -316,7 +318,9 @@ async fn a_break_follows_a_reconnect_although_an_earlier_copy_is_recorded_late()
     assert_eq!(told(&mut second).await.1, earlier);
 
     // The same delivery, if the log has recorded the earlier copy by the time that it runs.
-    let (life, client_guid, key) = (cluster.life(), second.client_guid, Guid([7; 16]).into());
+    let life = cluster.life();
+    let client_guid = second.client_guid;
+    let key = Guid([7; 16]).into();
     cluster.apply(Command::BreakSent { life, client_guid, key, epoch: 2 });
     let state = cluster.state();
     let (_, lease) = state.lease(LeaseId { client_guid, key }).expect("the lease");
@@ -355,7 +359,8 @@ async fn a_replayed_create_waits_until_the_lease_on_its_directory_is_broken() {
     clog(&mut holder).await;
     let mut creator = stranger(&node).await;
     let mut create = shared(r"d\f", OplockLevel::NONE);
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     create.contexts.durable_request_v2 =
         Some(DurableHandleRequestV2 { timeout: 0, flags, create_guid });
     for flags in [HeaderFlags::NONE, HeaderFlags::REPLAY_OPERATION] {

@@ -65,7 +65,8 @@ async fn a_failed_request_in_a_compound_does_not_fail_the_close() {
     // The open has ended with its chain, so another client can open the file exclusively.
     let write = WriteRequest { file_id: FileId::ANY, data: "x".into(), ..Default::default() };
     let denied = vec![alone().into(), read(0), write.into(), read(0), close()];
-    let (fine, refused) = (NtStatus::SUCCESS, NtStatus::ACCESS_DENIED);
+    let fine = NtStatus::SUCCESS;
+    let refused = NtStatus::ACCESS_DENIED;
     assert_eq!(chain(&mut client, denied).await, [fine, fine, refused, fine, fine]);
     assert_eq!(node.cluster.state().open_count(), 0);
 }
@@ -130,7 +131,8 @@ async fn a_missing_open_fails_all_related_requests() {
     let mut mixed = members(&mut client, vec![open("none").into(), close(), read(0), close()]);
     mixed[0].0.flags = HeaderFlags::NONE;
     mixed[2].0.flags = HeaderFlags::NONE;
-    let (missing, closed) = (NtStatus::OBJECT_NAME_NOT_FOUND, NtStatus::FILE_CLOSED);
+    let missing = NtStatus::OBJECT_NAME_NOT_FOUND;
+    let closed = NtStatus::FILE_CLOSED;
     assert_eq!(answers(&mut client, mixed).await, [missing, missing, closed, closed]);
 }
 
@@ -141,7 +143,8 @@ async fn an_unknown_session_is_not_inherited_in_a_compound() {
     let mut lost = members(&mut client, vec![close(), close(), close()]);
     lost[0].0.flags = HeaderFlags::NONE;
     lost[0].0.session_id = SessionId(u64::MAX);
-    let (gone, wrong) = (NtStatus::USER_SESSION_DELETED, NtStatus::INVALID_PARAMETER);
+    let gone = NtStatus::USER_SESSION_DELETED;
+    let wrong = NtStatus::INVALID_PARAMETER;
     assert_eq!(answers(&mut client, lost).await, [gone, wrong, wrong]);
 }
 

@@ -144,7 +144,8 @@ async fn clients_of_apple_can_request_a_full_sync() {
         let contexts = CreateContexts { apple: Some(apple), ..CreateContexts::default() };
         let root = CreateRequest { contexts, share_access: ShareAccess(7), ..open("") };
         let answer = opened(&mut client, root).await.contexts.apple.expect("an answer");
-        let (capabilities, volume) = (answer.capabilities, answer.volume);
+        let capabilities = answer.capabilities;
+        let volume = answer.volume;
         assert_eq!([capabilities.is_some(), volume.is_some(), answer.model.is_some()], told);
         assert_eq!(volume, Some(AppleVolumeCapabilities::FULL_SYNC));
     }

@@ -156,7 +156,8 @@ async fn unbuffered_io_needs_no_alignment() {
         let read = ReadRequest { file_id, offset, length, ..Default::default() };
         let (_, response) = client.call(read).await;
         let Response::Read(read) = response else { panic!("{response:?}") };
-        let (from, length) = (offset as usize, length as usize);
+        let from = offset as usize;
+        let length = length as usize;
         assert_eq!(read.data, text[from..(from + length).min(text.len())], "at {offset}");
     }
 }

@@ -142,8 +142,10 @@ async fn durable_contexts_that_exclude_each_other() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let file_id = FileId { persistent: 1, volatile: 1 };
-    let (v1, v1_again) = (DurableHandleRequest, DurableHandleReconnect { file_id });
-    let (v2, v2_again) = (persistent(0, 1), again(file_id, 1));
+    let v1 = DurableHandleRequest;
+    let v1_again = DurableHandleReconnect { file_id };
+    let v2 = persistent(0, 1);
+    let v2_again = again(file_id, 1);
     for (durable_request, durable_reconnect, durable_request_v2, durable_reconnect_v2) in [
         (Some(v1), None, Some(v2), None),
         (None, Some(v1_again), Some(v2), None),

@@ -103,7 +103,8 @@ impl Victim {
     /// A valid request.
     #[expect(clippy::too_many_lines, reason = "one match with a request each")]
     fn request(&self, numbers: &mut Numbers) -> Request {
-        let (file_id, directory) = (self.file, self.directory);
+        let file_id = self.file;
+        let directory = self.directory;
         let eas = FileFullEaInformation(vec![
             EaEntry { flags: 0, name: b"ONE".to_vec(), value: b"1".to_vec() },
             EaEntry { flags: 0, name: b"TWO".to_vec(), value: b"22".to_vec() },

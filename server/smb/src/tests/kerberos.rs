@@ -173,7 +173,8 @@ async fn only_the_same_domain_user_gets_a_session_or_a_persistent_open_back() {
     let (node, cluster) = member(DomainSettings::default());
     let (mut client, _) = log_on(&node, "alice@HF.TEST 600").await;
     assert_eq!(client.tree_connect("data").await, NtStatus::SUCCESS);
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let request = CreateRequest {
         desired_access: AccessMask::FILE_ALL,

@@ -124,7 +124,8 @@ async fn a_persistent_open_finds_its_replaced_file_again() {
     let (node, storage) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     write(&mut client, "v", "old").await;
-    let (create_guid, flags) = (Guid([7; 16]), DurableHandleFlags::PERSISTENT);
+    let create_guid = Guid([7; 16]);
+    let flags = DurableHandleFlags::PERSISTENT;
     let persistent = DurableHandleRequestV2 { timeout: 60_000, flags, create_guid };
     let contexts =
         CreateContexts { durable_request_v2: Some(persistent), ..CreateContexts::default() };

@@ -123,7 +123,8 @@ async fn change_all(
 #[tokio::test]
 async fn a_cached_listing_is_broken_before_a_change_is_answered() {
     let (node, _) = node();
-    let (mut holder, mut changer) = (client(&node, 1).await, client(&node, 2).await);
+    let mut holder = client(&node, 1).await;
+    let mut changer = client(&node, 2).await;
     cache(&mut holder).await;
     change_all(&mut changer, None, async |change: &str, _: &mut WireClient| {
         let told = told(&mut holder).await;

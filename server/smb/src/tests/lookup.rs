@@ -39,8 +39,8 @@ impl World for CountingStorage {
 
     fn submit(&self, operation: &Submitted, apply: Apply) -> BoxFuture<'static, ()> {
         self.operations.fetch_add(1, Ordering::Relaxed);
-        let (applied, interlude) =
-            (self.world.submit(operation, apply), self.interlude.lock().take());
+        let applied = self.world.submit(operation, apply);
+        let interlude = self.interlude.lock().take();
         Box::pin(async move {
             applied.await;
             if let Some(interlude) = interlude {

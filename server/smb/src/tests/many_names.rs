@@ -57,7 +57,8 @@ async fn a_listing_continues_after_a_reconnect() {
     let (node, _) = testing::node(BTreeMap::from([(VolumeId(1), volume as Arc<dyn Vfs>)]));
 
     let mut client = WireClient::on_share(&node, "data").await;
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let request = CreateRequest {
         share_access: ShareAccess(7),
@@ -69,7 +70,9 @@ async fn a_listing_continues_after_a_reconnect() {
     let Response::Create(created) = response else { panic!("{response:?}") };
     let mut file_id = created.file_id;
     let mut seen = BTreeSet::new();
-    let (mut answers, mut longest, mut twice) = (0, 0, 0);
+    let mut answers = 0;
+    let mut longest = 0;
+    let mut twice = 0;
     while let Some(names) = next(&mut client, file_id).await {
         answers += 1;
         longest = longest.max(names.len());
@@ -101,7 +104,8 @@ async fn a_listing_continues_after_a_reconnect() {
 async fn a_lost_part_of_a_listing_is_sent_again() {
     let (node, _) = crate::tests::node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let directory = CreateRequest {
         share_access: ShareAccess(7),

@@ -246,7 +246,8 @@ async fn related_requests_inherit_the_open_or_its_failure() {
         let create = client.header(Opcode::CREATE);
         let mut close = client.header(Opcode::CLOSE);
         close.flags |= HeaderFlags::RELATED_OPERATIONS;
-        (close.session_id, close.form) = (SessionId(u64::MAX), create.form);
+        close.session_id = SessionId(u64::MAX);
+        close.form = create.form;
         let request = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
         client.send(vec![(create, open(name).into()), (close, request.into())]).await;
         let (first, _) = client.receive().await.unwrap();
@@ -334,7 +335,8 @@ async fn a_waiting_lock_can_be_cancelled() {
     let (interim, _) = waiter.receive().await.unwrap();
     // CANCEL has the id of the interim response, and no message id of its own.
     let mut cancel = interim;
-    (cancel.command, cancel.flags) = (Opcode::CANCEL, HeaderFlags::ASYNC_COMMAND);
+    cancel.command = Opcode::CANCEL;
+    cancel.flags = HeaderFlags::ASYNC_COMMAND;
     waiter.send(vec![(cancel, CancelRequest.into())]).await;
     let (last, _) = waiter.receive().await.unwrap();
     assert_eq!((last.status, last.message_id), (NtStatus::CANCELLED, header.message_id));

@@ -187,7 +187,8 @@ async fn waiting_notifications_do_not_block_other_requests() {
     let dir = directory(&mut client, "", CreateOptions::NONE).await;
 
     // The next request of the compound would never run.
-    let (first, second) = (client.header(Opcode::CHANGE_NOTIFY), client.header(Opcode::ECHO));
+    let first = client.header(Opcode::CHANGE_NOTIFY);
+    let second = client.header(Opcode::ECHO);
     client.send(vec![(first, watch(dir, ANYTHING).into()), (second, EchoRequest.into())]).await;
     for status in [NtStatus::INTERNAL_ERROR, NtStatus::SUCCESS] {
         assert_eq!(client.receive().await.expect("an answer").0.status, status);
@@ -201,7 +202,8 @@ async fn waiting_notifications_do_not_block_other_requests() {
     let (header, _) = client.call(watch(dir, ANYTHING)).await;
     assert_eq!(header.status, NtStatus::INSUFFICIENT_RESOURCES);
     let mut cancel = waiting[7];
-    (cancel.command, cancel.flags) = (Opcode::CANCEL, HeaderFlags::ASYNC_COMMAND);
+    cancel.command = Opcode::CANCEL;
+    cancel.flags = HeaderFlags::ASYNC_COMMAND;
     client.send(vec![(cancel, CancelRequest.into())]).await;
     let (header, _) = client.receive().await.expect("an answer");
     assert_eq!((header.status, header.form), (NtStatus::CANCELLED, cancel.form));

@@ -45,7 +45,8 @@ fn write(file_id: FileId) -> WriteRequest {
 
 /// An IOCTL with an unknown control code.
 fn control(file_id: FileId) -> IoctlRequest {
-    let (ctl_code, flags) = (CtlCode(0x0009_FFFC), IoctlFlags::IS_FSCTL);
+    let ctl_code = CtlCode(0x0009_FFFC);
+    let flags = IoctlFlags::IS_FSCTL;
     IoctlRequest { ctl_code, file_id, flags, ..Default::default() }
 }
 

@@ -117,7 +117,8 @@ async fn a_session_request_before_any_logon_closes_the_connection() {
 async fn a_user_whose_password_was_changed_meanwhile_finds_its_open_with_the_new_one() {
     let (node, cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let (flags, create_guid) = (DurableHandleFlags::PERSISTENT, Guid([9; 16]));
+    let flags = DurableHandleFlags::PERSISTENT;
+    let create_guid = Guid([9; 16]);
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let request = CreateRequest {
         desired_access: AccessMask::FILE_ALL,
@@ -211,7 +212,8 @@ async fn all_nodes_negotiate_alike() {
         let mut client = WireClient::connect(node);
         client.dialects = vec![dialect];
         let mut told: NegotiateResponse = client.negotiate().await;
-        (told.system_time, told.server_start_time) = (FileTime(0), FileTime(0));
+        told.system_time = FileTime(0);
+        told.server_start_time = FileTime(0);
         if let Some(preauth) = &mut told.contexts.preauth {
             preauth.salt.clear();
         }

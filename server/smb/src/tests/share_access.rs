@@ -52,7 +52,8 @@ fn set_entry(cluster: &LocalCluster, name: &str, access: AccessMask, denied: boo
     };
     let sid = user_sid(state.cluster().expect("a cluster").cluster_id, rid);
     let entries = vec![ShareEntry { sid, access, denied }];
-    let (share, removed) = ("data".to_owned(), Vec::new());
+    let share = "data".to_owned();
+    let removed = Vec::new();
     let change = Command::ChangeShareAccess { share, entries, removed, opened: false };
     assert_eq!(cluster.apply(change), Outcome::Done);
 }

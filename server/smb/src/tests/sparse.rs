@@ -77,7 +77,8 @@ async fn sparse_file_controls_check_access_and_object_type() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     open_file(&mut client, "f").await;
-    let (set, unset) = (Bytes::new(), SetSparse { sparse: false }.to_bytes());
+    let set = Bytes::new();
+    let unset = SetSparse { sparse: false }.to_bytes();
     for (access, marks, zeros, asks) in [
         (AccessMask::WRITE_DATA, true, true, false),
         (AccessMask::APPEND_DATA, true, false, false),

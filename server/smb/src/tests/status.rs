@@ -63,7 +63,8 @@ async fn the_data_offset_of_a_write_is_limited() {
 async fn a_write_through_needs_an_unbuffered_write_or_open() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let (through, unbuffered) = (WriteFlags::WRITE_THROUGH, WriteFlags::WRITE_UNBUFFERED);
+    let through = WriteFlags::WRITE_THROUGH;
+    let unbuffered = WriteFlags::WRITE_UNBUFFERED;
     for (create_options, flags, expected) in [
         (CreateOptions::NONE, through, NtStatus::INVALID_PARAMETER),
         (CreateOptions::WRITE_THROUGH, through, NtStatus::INVALID_PARAMETER),

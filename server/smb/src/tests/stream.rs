@@ -119,7 +119,8 @@ async fn a_deleted_file_exists_until_its_last_stream_is_closed() {
 async fn a_client_can_reconnect_to_a_persistent_open_of_a_stream() {
     let (node, _) = node();
     let mut first = WireClient::on_share(&node, "data").await;
-    let (create_guid, flags) = (Guid([9; 16]), DurableHandleFlags::PERSISTENT);
+    let create_guid = Guid([9; 16]);
+    let flags = DurableHandleFlags::PERSISTENT;
     let durable = DurableHandleRequestV2 { timeout: 0, flags, create_guid };
     let create = CreateRequest {
         create_disposition: CreateDisposition::CREATE,
@@ -197,7 +198,8 @@ async fn copy(
 async fn ranges_are_copied_in_order_and_within_limits() {
     let (node, _) = node();
     let mut client = WireClient::on_share(&node, "data").await;
-    let (from, to) = (open_file(&mut client, "f").await, open_file(&mut client, "g:s").await);
+    let from = open_file(&mut client, "f").await;
+    let to = open_file(&mut client, "g:s").await;
     write(&mut client, from, 0, b"0123456789").await;
     let key = resume_key(&mut client, from).await;
     let done = copy(&mut client, key, to, &[(2, 0, 4), (0, 6, 2), (8, u64::MAX, 2)]).await;

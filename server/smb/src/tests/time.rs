@@ -50,7 +50,8 @@ async fn times_set_through_an_open_stay_until_they_are_thawed() {
     let (node, _cluster) = node();
     let mut client = WireClient::on_share(&node, "data").await;
     let file = open_file(&mut client, "f").await;
-    let (early, late) = (FileTime(130_000_000_000_000_000), FileTime(140_000_000_000_000_000));
+    let early = FileTime(130_000_000_000_000_000);
+    let late = FileTime(140_000_000_000_000_000);
     set(&mut client, file, early, late).await;
     assert_eq!(written(&mut client, file).await, (early, late));
     let other = open_file(&mut client, "f").await;

@@ -358,7 +358,8 @@ mod tests {
         let connection = Connection::new(ConnectionId(1), "test".to_owned(), None, Arc::default());
         let (mut client, mut reader) = tokio::io::duplex(64);
         let short = Duration::from_millis(30);
-        let (deadline, mut arrived) = (Instant::now() + short, BytesMut::new());
+        let deadline = Instant::now() + short;
+        let mut arrived = BytesMut::new();
         let logs_on = async {
             connection.core(|core| core.set_authenticated());
             tokio::time::sleep(2 * short).await;

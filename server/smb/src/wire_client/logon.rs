@@ -163,7 +163,8 @@ impl WireClient {
         password: &str,
         previous: SessionId,
     ) -> Option<NtStatus> {
-        (self.session, self.keys) = (SessionId(0), None);
+        self.session = SessionId(0);
+        self.keys = None;
         let request = SessionSetupRequest { previous_session_id: previous, ..Default::default() };
         self.authenticate(Who::User(user, password), request, WireClient::derive).await
     }
@@ -217,7 +218,8 @@ impl WireClient {
 
     /// Binds this connection to the session of another one.
     pub async fn bind(&mut self, other: &WireClient, user: &str, password: &str) -> NtStatus {
-        (self.session, self.tree) = (other.session, other.tree);
+        self.session = other.session;
+        self.tree = other.tree;
         // The keys of the first connection are used until this one has its own.
         self.keys = other.keys.clone();
         let flags = SessionSetupFlags::BINDING;

@@ -79,7 +79,8 @@ fn map_endpoint(opnum: u16, stub: &[u8], ends: Ends) -> Result<Vec<u8>, FaultSta
 
 /// The addresses of the cluster for clients. Floating ones replace the fixed ones of their node.
 fn interfaces(node: &Node) -> Vec<InterfaceInfo> {
-    let (state, me) = (node.cluster.state(), Some(node.cluster.life().node));
+    let state = node.cluster.state();
+    let me = Some(node.cluster.life().node);
     let all = node.witness.interfaces(&state);
     let floats = |at: &Interface| all.iter().any(|other| other.floating && other.node == at.node);
     let listed = all.iter().filter(|at| at.floating || !floats(at));

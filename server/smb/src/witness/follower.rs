@@ -22,12 +22,14 @@ const ANSWER_WAIT: Duration = Duration::from_millis(500);
 /// Runs until the service stops.
 pub(super) async fn run(shared: Arc<Shared>) {
     let node = &shared.node;
-    let (mut reported, mut next) = (None, Instant::now());
+    let mut reported = None;
+    let mut next = Instant::now();
     while !shared.stop.is_raised() {
         node.witness.follow(&node.cluster.state(), node.clock.boot());
         let now = (node.witness.is_on(), node.witness.leaves(node));
         if reported != Some(now) || Instant::now() >= next {
-            (reported, next) = (Some(now), Instant::now() + EXCHANGE_INTERVAL);
+            reported = Some(now);
+            next = Instant::now() + EXCHANGE_INTERVAL;
             let node = Arc::clone(node);
             tokio::spawn(async move { exchange(&node).await });
         }
@@ -37,7 +39,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
 
 /// Sends this node's report to every live node, and stores those of the others.
 pub(super) async fn exchange(node: &Node) {
-    let (own, me) = (node.witness.own_report(node), node.cluster.life().node);
+    let own = node.witness.own_report(node);
+    let me = node.cluster.life().node;
     node.witness.hear(me, own.clone());
     let state = node.cluster.state();
     let others = state.nodes().filter(|(id, other)| *id != me && other.status == NodeStatus::Live);

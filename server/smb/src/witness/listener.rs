@@ -104,8 +104,9 @@ impl Listener {
         };
         let local = stream.local_addr();
         let Ok(local) = prepare(&stream).and(local) else { return };
-        let (node, port, closed) =
-            (Arc::clone(&self.shared.node), self.shared.port, Arc::clone(closed));
+        let node = Arc::clone(&self.shared.node);
+        let port = self.shared.port;
+        let closed = Arc::clone(closed);
         tokio::spawn(async move {
             let _admitted = admitted;
             let ends = connection::Ends { client, local: local.ip().to_canonical(), port };

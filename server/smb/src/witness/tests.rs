@@ -193,7 +193,8 @@ async fn a_cancelled_call_takes_no_notification() {
     client.send(&waiting).await;
     client.send(&Pdu::whole(2, PduBody::Other(PduType::CO_CANCEL)).encode()).await;
     assert_eq!(client.results().await, Err(FaultStatus::CANCEL));
-    let (state, own) = (cluster.state(), cluster.life().node);
+    let state = cluster.state();
+    let own = cluster.life().node;
     assert_eq!(node.witness.move_client(&state, HERE, own, own), 1);
     let told = client.call(3, &registered[..20]).await.unwrap();
     assert_eq!(told[4], 2, "CLIENT_MOVE_NOTIFICATION");

@@ -42,7 +42,8 @@ pub(crate) async fn appends(vfs: Arc<dyn Vfs>) {
     let bench = Bench::new(vfs).await;
     let key = bench.file(&bench.root, "a", "one").await;
     let place = bench.root.child("a", key);
-    let (first, second) = (bench.open(&place).await, bench.open(&place).await);
+    let first = bench.open(&place).await;
+    let second = bench.open(&place).await;
     let at = async |file: &Arc<dyn VfsFile>, offset| {
         file.append_at(offset, Bytes::from_static(b"+two"), true).await
     };
@@ -58,8 +59,8 @@ pub(crate) async fn appends(vfs: Arc<dyn Vfs>) {
 
 pub(crate) async fn copies(vfs: Arc<dyn Vfs>) {
     let bench = Bench::new(vfs).await;
-    let (a, b) =
-        (bench.file(&bench.root, "a", "0123456789").await, bench.file(&bench.root, "b", "").await);
+    let a = bench.file(&bench.root, "a", "0123456789").await;
+    let b = bench.file(&bench.root, "b", "").await;
     let from = bench.open(&bench.root.child("a", a)).await;
     let to = bench.open(&bench.root.child("b", b)).await;
     // A back end that cannot copy has changed nothing. The caller then reads and writes.

@@ -74,7 +74,8 @@ impl Draw {
     }
 
     fn step(&mut self, dirs: usize) -> Step {
-        let (dir, name) = (self.below(dirs), self.name());
+        let dir = self.below(dirs);
+        let name = self.name();
         match self.below(12) {
             0 | 1 => Step::Create { dir, name, kind: FileKind::File },
             2 => Step::Create { dir, name, kind: FileKind::Directory },
@@ -85,7 +86,8 @@ impl Draw {
             7 => Step::Resize { dir, name, len: self.below(9000) as u64 },
             8 => Step::Attributes { dir, name, bits: self.below(0x4000) as u32 },
             9 => {
-                let (to, new) = (self.below(dirs), self.name());
+                let to = self.below(dirs);
+                let new = self.name();
                 Step::Rename { dir, name, to, new, replace: self.below(2) == 0 }
             }
             10 => Step::Remove { dir, name },
@@ -167,7 +169,8 @@ impl Side {
     }
 
     async fn rename(&self, dir: usize, name: &str, to: usize, new: &str, replace: bool) -> String {
-        let (dir, to) = (&self.dirs[dir], &self.dirs[to]);
+        let dir = &self.dirs[dir];
+        let to = &self.dirs[to];
         let key = self.exact(dir, name).await.map_or(self.keys[0], |found| found.key);
         let target = self.exact(to, new).await;
         let mode = match target {

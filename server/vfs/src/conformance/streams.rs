@@ -53,7 +53,8 @@ pub(crate) async fn streams_hold_as_much_as_files(vfs: Arc<dyn Vfs>) {
     let bench = Bench::new(vfs).await;
     let (file, stream) = with_stream(&bench, "0123456789").await;
     let place = file.child(":a", stream);
-    let (first, second) = (bench.open(&place).await, bench.open(&place).await);
+    let first = bench.open(&place).await;
+    let second = bench.open(&place).await;
     assert_eq!(second.read_at(3, 4).await.unwrap(), "3456");
     write(&*first, 12, "x").await;
     assert_eq!(second.read_at(8, 10).await.unwrap(), &b"89\0\0x"[..]);
@@ -180,8 +181,8 @@ pub(crate) async fn marks_tell_who_made_a_stream(vfs: Arc<dyn Vfs>) {
 pub(crate) async fn streams_share_what_is_about_their_file(vfs: Arc<dyn Vfs>) {
     let bench = Bench::new(vfs).await;
     let (file, stream) = with_stream(&bench, "a").await;
-    let (own, beside) =
-        (bench.open(&file.place()).await, bench.open(&file.child(":a", stream)).await);
+    let own = bench.open(&file.place()).await;
+    let beside = bench.open(&file.child(":a", stream)).await;
     beside.set_attributes(FileAttributes::HIDDEN).await.unwrap();
     beside.set_security(Bytes::from_static(b"sd")).await.unwrap();
     beside.set_extended_attribute("EA", Bytes::from_static(b"1")).await.unwrap();

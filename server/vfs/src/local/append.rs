@@ -42,7 +42,8 @@ fn write_at_end(file: BorrowedFd<'_>, offset: u64, data: &[u8]) -> VfsResult<u64
         return Ok(offset);
     }
     // The descriptor's own position, which nothing else uses, shows where the data ended.
-    let (data, own_position) = ([IoSlice::new(data)], u64::MAX);
+    let data = [IoSlice::new(data)];
+    let own_position = u64::MAX;
     let append = || rustix::io::pwritev2(file, &data, own_position, ReadWriteFlags::APPEND);
     let written = retry(append).map_err(on("append"))?;
     if written < data[0].len() {

@@ -206,7 +206,8 @@ pub(super) fn name_aside() -> Result<String, Errno> {
 /// Tests whether a file can be created without a name and get one later.
 pub(super) fn names_later(staging: BorrowedFd<'_>) -> bool {
     let try_it = || -> Result<(), Errno> {
-        let (file, name) = (nameless(staging)?, name_aside()?);
+        let file = nameless(staging)?;
+        let name = name_aside()?;
         Target::Open(file.as_fd()).give_name(staging, &name)?;
         rustix::fs::unlinkat(staging, name, AtFlags::empty())
     };

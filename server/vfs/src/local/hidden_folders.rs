@@ -104,7 +104,8 @@ pub(super) fn give_to_owner(root: BorrowedFd<'_>, name: &str) -> Result<(), Errn
         return Ok(());
     }
     let owner = Target::Open(root).statx()?;
-    let (user, group) = (Uid::from_raw(owner.stx_uid), Gid::from_raw(owner.stx_gid));
+    let user = Uid::from_raw(owner.stx_uid);
+    let group = Gid::from_raw(owner.stx_gid);
     rustix::fs::chownat(root, name, Some(user), Some(group), AtFlags::SYMLINK_NOFOLLOW)
 }
 

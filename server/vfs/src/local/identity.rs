@@ -263,7 +263,8 @@ mod tests {
         for name in ["old", "new"] {
             std::fs::write(scratch.path().join(name), "").unwrap();
         }
-        let (old, new) = (statx("old"), statx("new"));
+        let old = statx("old");
+        let new = statx("new");
         let before = id("new", &new);
         std::fs::rename(scratch.path().join("new"), scratch.path().join("old")).unwrap();
         assert_ne!(id("old", &old), before, "the look-up began before the rename");

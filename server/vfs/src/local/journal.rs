@@ -46,7 +46,8 @@ mod tests {
     #[test]
     fn ext4_has_a_journal_only_if_sysfs_names_its_thread() {
         let sysfs = tempfile::tempdir().unwrap();
-        let (links, disk) = (sysfs.path().join("dev/block"), sysfs.path().join("fs/ext4/sda1"));
+        let links = sysfs.path().join("dev/block");
+        let disk = sysfs.path().join("fs/ext4/sda1");
         fs::create_dir_all(&links).unwrap();
         fs::create_dir_all(&disk).unwrap();
         std::os::unix::fs::symlink("../../devices/block/sda/sda1", links.join("8:1")).unwrap();

@@ -284,7 +284,9 @@ impl Vfs for LocalVolume {
     }
 
     async fn lookup(&self, _by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Entry>> {
-        let (path, dir, name) = (&dir.path, dir.clone(), name.to_owned());
+        let path = &dir.path;
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.look(path, move |volume| volume.lookup(&dir, &name)).await
     }
 
@@ -294,7 +296,8 @@ impl Vfs for LocalVolume {
         place: &FileRef,
         access: OpenAccess,
     ) -> VfsResult<Arc<dyn VfsFile>> {
-        let (path, place) = (&place.path, place.clone());
+        let path = &place.path;
+        let place = place.clone();
         if place.stream().is_some() {
             return self.look(path, move |volume| streams::open(volume, &place, access)).await;
         }
@@ -303,7 +306,8 @@ impl Vfs for LocalVolume {
     }
 
     async fn stat(&self, _by: Issuer, place: &FileRef) -> VfsResult<FileStat> {
-        let (path, place) = (&place.path, place.clone());
+        let path = &place.path;
+        let place = place.clone();
         self.look(path, move |volume| {
             if place.stream().is_some() {
                 return volume.stat_stream(&place);
@@ -322,7 +326,9 @@ impl Vfs for LocalVolume {
         name: &str,
         new: &NewNode,
     ) -> VfsResult<FileKey> {
-        let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
+        let dir = dir.clone();
+        let name = name.to_owned();
+        let new = new.clone();
         self.run(move |volume| volume.create_exclusive(by.node, &dir, &name, &new)).await
     }
 
@@ -333,7 +339,9 @@ impl Vfs for LocalVolume {
         name: &str,
         new: &NewNode,
     ) -> VfsResult<NewFile> {
-        let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
+        let dir = dir.clone();
+        let name = name.to_owned();
+        let new = new.clone();
         self.run(move |volume| {
             let (key, fd) = volume.create_new(by.node, &dir, &name, &new)?;
             if let Some(fd) = &fd {
@@ -353,7 +361,8 @@ impl Vfs for LocalVolume {
         name: &str,
         mark: Option<IntentMark>,
     ) -> VfsResult<FileKey> {
-        let (file, name) = (file.clone(), name.to_owned());
+        let file = file.clone();
+        let name = name.to_owned();
         self.run_locking(move |volume| volume.create_stream(&file, &name, mark)).await
     }
 
@@ -369,12 +378,15 @@ impl Vfs for LocalVolume {
         dir: &DirRef,
         name: &str,
     ) -> VfsResult<FileKey> {
-        let (staged, dir, name) = (staged.clone(), dir.clone(), name.to_owned());
+        let staged = staged.clone();
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.run(move |volume| volume.put_in_place(by.node, &staged, &dir, &name)).await
     }
 
     async fn find_mark(&self, _by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
-        let (dir, name) = (dir.clone(), name.to_owned());
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.run(move |volume| volume.find_mark(&dir, &name)).await
     }
 
@@ -408,7 +420,9 @@ impl Vfs for LocalVolume {
         name: &str,
         mode: RenameMode,
     ) -> VfsResult<Renamed> {
-        let (from, dir, name) = (OwnedNamed::from(from), dir.clone(), name.to_owned());
+        let from = OwnedNamed::from(from);
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.run_locking(move |volume| volume.rename(&from, &dir, &name, mode)).await
     }
 
@@ -420,7 +434,9 @@ impl Vfs for LocalVolume {
         name: &str,
         mode: RenameMode,
     ) -> VfsResult<()> {
-        let (from, dir, name) = (OwnedNamed::from(what), dir.clone(), name.to_owned());
+        let from = OwnedNamed::from(what);
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.run(move |volume| volume.link(&from, &dir, &name, mode)).await
     }
 
@@ -532,7 +548,8 @@ impl Vfs for LocalVolume {
     }
 
     async fn read_link(&self, _by: Issuer, place: &FileRef) -> VfsResult<LinkTarget> {
-        let (path, place) = (&place.path, place.clone());
+        let path = &place.path;
+        let place = place.clone();
         self.look(path, move |volume| volume.read_link(&place)).await
     }
 }

@@ -172,7 +172,8 @@ pub(super) fn find_by_folded_name(
     dir: BorrowedFd<'_>,
     asked: &str,
 ) -> VfsResult<(Option<String>, usize)> {
-    let (mut search, mut count) = (Search::new(asked), 0);
+    let mut search = Search::new(asked);
+    let mut count = 0;
     each_name(dir, |name| {
         count += 1;
         search.see(name);
@@ -319,11 +320,13 @@ impl Directory {
         *self.heard.lock() = PendingChanges::default();
         let read = Instant::now();
         let changed = changed(dir)?;
-        let (mut spelt, mut ambiguous) = (BTreeMap::new(), false);
+        let mut spelt = BTreeMap::new();
+        let mut ambiguous = false;
         each_name(dir, |name| {
             ambiguous |= spelt.insert(FoldedName::new(name), name.to_owned()).is_some();
         })?;
-        let (took, at_rest) = (read.elapsed(), before == Some(changed));
+        let took = read.elapsed();
+        let at_rest = before == Some(changed);
         let mut names = Names { spelt, ambiguous, changed, read, took, at_rest };
         names.take_in(std::mem::take(&mut self.heard.lock().changes));
         Ok(names)

@@ -206,7 +206,8 @@ impl Volume {
             return Err(VfsError::NotSupported);
         }
         self.check_new_name(dir, name)?;
-        let (old, new) = (self.open_dir(&from.dir)?, self.open_dir(dir)?);
+        let old = self.open_dir(&from.dir)?;
+        let new = self.open_dir(dir)?;
         let target = self.denoted(new.as_fd(), name)?;
         if target.is_some_and(|(key, _)| key == from.key) {
             return Ok(());

@@ -154,7 +154,8 @@ mod tests {
         let ended = Arc::new(parking_lot::Mutex::new(ended));
         let syncs: Vec<_> = (0..2 * CALLS_MAX)
             .map(|_| {
-                let (pool, ended) = (Arc::clone(&pool), Arc::clone(&ended));
+                let pool = Arc::clone(&pool);
+                let ended = Arc::clone(&ended);
                 let hang = move || {
                     // An error once the other end is dropped.
                     let _ = ended.lock().recv();
@@ -199,7 +200,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_file_lock_of_a_lost_node_is_awaited_longer() {
-        let (lost, patience) = (Duration::from_millis(60), Duration::from_millis(20));
+        let lost = Duration::from_millis(60);
+        let patience = Duration::from_millis(20);
         for (then, waits) in [(LockHolder::Alive, lost + patience), (LockHolder::Unknown, lost)] {
             let pool = Pool { patience, ..Pool::default() };
             pool.set_lock_holders(Arc::new(LostFor(lost, then)));

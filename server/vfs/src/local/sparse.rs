@@ -116,7 +116,8 @@ pub(super) fn shares_blocks(dir: BorrowedFd<'_>) -> bool {
         rustix::fs::openat(dir, ".", flags, Mode::RUSR | Mode::WUSR)
     };
     let try_it = || -> Result<(), Errno> {
-        let (one, other) = (nameless()?, nameless()?);
+        let one = nameless()?;
+        let other = nameless()?;
         rustix::io::write(&one, &[1; 4096])?;
         rustix::fs::ioctl_ficlone(&other, &one)
     };

@@ -76,7 +76,9 @@ mod tests {
         let runs = Arc::new(AtomicUsize::new(0));
         let callers: Vec<_> = (0..64)
             .map(|_| {
-                let (group, lost, runs) = (group.clone(), lost.clone(), runs.clone());
+                let group = group.clone();
+                let lost = lost.clone();
+                let runs = runs.clone();
                 tokio::spawn(async move {
                     group
                         .sync(&lost, || async {

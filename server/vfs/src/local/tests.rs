@@ -326,7 +326,8 @@ async fn an_append_never_covers_what_was_written_a_moment_before() {
     let bench = Bench::new(vfs).await;
     let key = bench.file(&bench.root, "a", "").await;
     let place = bench.root.child("a", key);
-    let (writing, appending) = (bench.open(&place).await, bench.open(&place).await);
+    let writing = bench.open(&place).await;
+    let appending = bench.open(&place).await;
     let writer = tokio::spawn(async move {
         for number in 0..BLOCKS {
             let block = Bytes::from_static(&[b'w'; BLOCK]);
@@ -395,12 +396,14 @@ async fn nothing_is_left_of_a_large_stream() {
         }
         file
     };
-    let (f, g) = (file("f").await, file("g").await);
+    let f = file("f").await;
+    let g = file("g").await;
     assert_eq!(apart(), 6);
     let stream = bench.key(&f, ":a").await.unwrap();
     bench.vfs.remove(BY, named(&f, ":a", stream)).await.unwrap();
     assert_eq!(apart(), 5);
-    let (from, over) = (named(&bench.root, "f", f.key), RenameMode::Replace(g.key));
+    let from = named(&bench.root, "f", f.key);
+    let over = RenameMode::Replace(g.key);
     bench.vfs.rename(BY, from, &bench.root, "g", over).await.unwrap();
     assert_eq!(apart(), 2);
     // A pointer that was copied from another file leads to no content here.
@@ -419,9 +422,11 @@ async fn nothing_is_left_of_a_large_stream() {
     bench.vfs.remove(BY, named(&bench.root, "h", f.key)).await.unwrap();
     assert_eq!(apart(), 0);
     // The node that renamed the file failed right after. It is unknown whether the replaced file has another name.
-    let (from, over) = (file("from").await, file("over").await);
+    let from = file("from").await;
+    let over = file("over").await;
     std::fs::rename(scratch.path().join("from"), scratch.path().join("over")).unwrap();
-    let (what, mode) = (named(&bench.root, "from", from.key), RenameMode::Replace(over.key));
+    let what = named(&bench.root, "from", from.key);
+    let mode = RenameMode::Replace(over.key);
     let again = bench.vfs.rename(BY, what, &bench.root, "over", mode).await;
     assert_eq!((again, apart()), (Ok(Renamed::AlreadyThere), 6));
 }

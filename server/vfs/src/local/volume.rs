@@ -507,7 +507,8 @@ pub(super) fn beneath(
     mode: Mode,
 ) -> Result<OwnedFd, Errno> {
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    let (path, resolve) = (bytes_of(path), resolve | in_memory::forbidden());
+    let path = bytes_of(path);
+    let resolve = resolve | in_memory::forbidden();
     retry(|| {
         let opened = rustix::fs::openat2(dir, &*path, flags | OFlags::CLOEXEC, mode, resolve);
         // Not tried again here, in contrast to a path that another process is changing.

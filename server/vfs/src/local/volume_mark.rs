@@ -246,7 +246,8 @@ mod tests {
     #[test]
     fn the_first_mark_stays_until_the_volume_is_given_to_another_cluster() {
         let scratch = Scratch::new();
-        let (root, id) = (scratch.path(), VolumeId(7));
+        let root = scratch.path();
+        let id = VolumeId(7);
         assert_eq!(VolumeMark::read(root).unwrap(), None);
         assert!(std::fs::read_dir(root).unwrap().next().is_none(), "looking writes nothing");
         assert!(VolumeMark::begin(root, OWN, id, Guid([2; 16])).unwrap());

@@ -29,7 +29,8 @@ impl Trees {
     /// Makes data and metadata of one object stable. Its name becomes stable with its directory.
     pub(super) fn sync(&mut self, id: Id) {
         let Some(node) = self.seen.nodes.get(&id) else { return };
-        let (metadata, body) = (node.metadata.clone(), node.body.clone());
+        let metadata = node.metadata.clone();
+        let body = node.body.clone();
         let kept = stable_node(&self.seen, &mut self.stable, id);
         kept.metadata = metadata;
         match body {
@@ -91,7 +92,8 @@ impl Trees {
         // A directory may have moved below one of its own former children. The move of the child
         // came first, and must become stable first.
         while self.stable.is_above(id, dir) {
-            let (seen, stable) = (&self.seen, &self.stable);
+            let seen = &self.seen;
+            let stable = &self.stable;
             let mut chain = std::iter::successors(Some(dir), |at| seen.parent(*at));
             let moved = chain.find(|at| seen.places(*at) != stable.places(*at));
             self.sync_places(moved.expect("what is seen has no cycle"));

@@ -41,7 +41,8 @@ impl MemoryFile {
         access: OpenAccess,
     ) -> VfsResult<MemoryFile> {
         let operation = Operation::Open { key: place.key };
-        let (place, opening) = (place.clone(), Arc::clone(store));
+        let place = place.clone();
+        let opening = Arc::clone(store);
         store
             .submit(by, None, operation, move |state, _| {
                 let id = state.at_place(&place)?;
@@ -50,7 +51,9 @@ impl MemoryFile {
                     return Err(VfsError::IsADirectory);
                 }
                 *state.opens.entry(id).or_default() += 1;
-                let (boot, key, writable) = (state.boot, place.key, access.write);
+                let boot = state.boot;
+                let key = place.key;
+                let writable = access.write;
                 Ok(MemoryFile { store: opening, by, boot, id, key, kind, writable })
             })
             .await

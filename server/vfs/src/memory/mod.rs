@@ -114,7 +114,8 @@ impl Vfs for MemoryVolume {
             true => super::check_stream_name(name)?,
             false => super::check_name(name)?,
         }
-        let (dir, name) = (dir.clone(), name.to_owned());
+        let dir = dir.clone();
+        let name = name.to_owned();
         let step = move |state: &mut State, _| state.find(state.holder(&dir, &name)?, &name);
         self.submit(by, Operation::Look, step).await
     }
@@ -142,7 +143,9 @@ impl Vfs for MemoryVolume {
         new: &NewNode,
     ) -> VfsResult<FileKey> {
         let operation = Operation::Create { dir: dir.key, name: name.to_owned() };
-        let (dir, name, new) = (dir.clone(), name.to_owned(), new.clone());
+        let dir = dir.clone();
+        let name = name.to_owned();
+        let new = new.clone();
         self.submit(by, operation, move |state, at| state.create(&dir, &name, &new, at)).await
     }
 
@@ -154,7 +157,8 @@ impl Vfs for MemoryVolume {
         mark: Option<IntentMark>,
     ) -> VfsResult<FileKey> {
         let operation = Operation::Create { dir: file.key, name: name.to_owned() };
-        let (file, name) = (file.clone(), name.to_owned());
+        let file = file.clone();
+        let name = name.to_owned();
         self.submit(by, operation, move |state, at| state.create_stream(&file, &name, mark, at))
             .await
     }
@@ -178,13 +182,16 @@ impl Vfs for MemoryVolume {
             dir: dir.key,
             name: name.to_owned(),
         };
-        let (staged, dir, name) = (staged.clone(), dir.clone(), name.to_owned());
+        let staged = staged.clone();
+        let dir = dir.clone();
+        let name = name.to_owned();
         let step = move |state: &mut State, at| state.put_in_place(&staged, &dir, &name, at);
         self.submit(by, operation, step).await
     }
 
     async fn find_mark(&self, by: Issuer, dir: &DirRef, name: &str) -> VfsResult<Option<Marked>> {
-        let (dir, name) = (dir.clone(), name.to_owned());
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.submit(by, Operation::Look, move |state, _| state.find_mark(&dir, &name)).await
     }
 
@@ -225,8 +232,10 @@ impl Vfs for MemoryVolume {
             from: (from.dir.key, from.name.to_owned()),
             to: (dir.key, name.to_owned()),
         };
-        let (old_dir, old_name) = (from.dir.clone(), from.name.to_owned());
-        let (dir, name) = (dir.clone(), name.to_owned());
+        let old_dir = from.dir.clone();
+        let old_name = from.name.to_owned();
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.submit(by, operation, move |state, at| {
             state.rename((&old_dir, &old_name, key), &dir, &name, mode, at)
         })
@@ -243,8 +252,10 @@ impl Vfs for MemoryVolume {
     ) -> VfsResult<()> {
         let key = what.key;
         let operation = Operation::Link { key, dir: dir.key, name: name.to_owned() };
-        let (old_dir, old_name) = (what.dir.clone(), what.name.to_owned());
-        let (dir, name) = (dir.clone(), name.to_owned());
+        let old_dir = what.dir.clone();
+        let old_name = what.name.to_owned();
+        let dir = dir.clone();
+        let name = name.to_owned();
         self.submit(by, operation, move |state, at| {
             state.give_name((&old_dir, &old_name, key), &dir, &name, mode, at)
         })
@@ -258,7 +269,8 @@ impl Vfs for MemoryVolume {
     async fn remove(&self, by: Issuer, what: Named<'_>) -> VfsResult<Removed> {
         let key = what.key;
         let operation = Operation::Remove { key, dir: what.dir.key, name: what.name.to_owned() };
-        let (dir, name) = (what.dir.clone(), what.name.to_owned());
+        let dir = what.dir.clone();
+        let name = what.name.to_owned();
         self.submit(by, operation, move |state, at| state.remove_name(&dir, &name, key, at)).await
     }
 

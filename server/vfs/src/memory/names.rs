@@ -187,7 +187,8 @@ impl State {
         let found = self.trees.seen.exact(parent, name).filter(|_| !State::is_hidden(parent, name));
         let Some(id) = found else { return Ok(None) };
         let node = self.node(id)?;
-        let (key, kind) = (self.key(id), node.kind());
+        let key = self.key(id);
+        let kind = node.kind();
         Ok(node.metadata.mark.map(|mark| Marked { mark, key, kind }))
     }
 
@@ -289,7 +290,8 @@ impl State {
         at: FileTime,
     ) -> VfsResult<()> {
         let (old_dir, old_name, key) = from;
-        let (old, new) = (self.dir(old_dir)?, self.dir(dir)?);
+        let old = self.dir(old_dir)?;
+        let new = self.dir(dir)?;
         State::check_new_name(new, name)?;
         let target = self.trees.seen.exact(new, name);
         if target.is_some_and(|id| self.key(id) == key) {

@@ -237,14 +237,16 @@ impl State {
         let before = pages.size();
         let result = change(pages, &mut node.metadata);
         let after = pages.size();
-        let (write, change) = (node.metadata.write, node.metadata.change);
+        let write = node.metadata.write;
+        let change = node.metadata.change;
         self.used = self.used + after - before;
         // A change of a stream counts as a change of its file.
         let file = self.file_of(id);
         if file != id
             && let Ok(file) = self.node_mut(file)
         {
-            (file.metadata.write, file.metadata.change) = (write, change);
+            file.metadata.write = write;
+            file.metadata.change = change;
             if file.kind() == FileKind::File {
                 metadata::mark(&mut file.metadata, FileAttributes::ARCHIVE, true);
             }

@@ -53,7 +53,8 @@ impl Store {
         let answer = Arc::new(Mutex::new(None));
         let (submitted, boot) = self.register(by, boot, operation);
         let answered = {
-            let (store, slot) = (Arc::clone(self), Arc::clone(&answer));
+            let store = Arc::clone(self);
+            let slot = Arc::clone(&answer);
             let applied = submitted.clone();
             let apply = Box::new(move || {
                 *slot.lock() = Some(store.apply(&applied, boot, step));

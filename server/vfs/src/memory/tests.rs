@@ -97,7 +97,8 @@ async fn an_operation_outlives_its_issuer_until_it_is_fenced() {
     let place = bench.root.child("a", key);
     let recorder = Arc::new(Recorder::default());
     control.observe(recorder.clone());
-    let (old, new) = (Incarnation(3), Incarnation(4));
+    let old = Incarnation(3);
+    let new = Incarnation(4);
     let issuer = |incarnation| Issuer::node(NodeId(2), incarnation).for_open(OpenId(9), 5);
     for incarnation in [old, new] {
         let file = volume.open(issuer(incarnation), &place, OpenAccess::READ_WRITE).await.unwrap();

@@ -115,17 +115,20 @@ impl Client {
         caller: Caller,
         nodes: [u64; 2],
     ) -> Probed {
-        let (flags, create_guid) = (DurableHandleFlags::NONE, guid(&mut self.later));
+        let flags = DurableHandleFlags::NONE;
+        let create_guid = guid(&mut self.later);
         let mut leased = with_lease(existing(&probe.name), guid(&mut self.later));
         leased.desired_access |= AccessMask::DELETE;
-        let (mut durable, mut reconnect) = (leased.clone(), leased);
+        let mut durable = leased.clone();
+        let mut reconnect = leased;
         let lasts = self.around.plan.handle_timeout_millis;
         durable.contexts.durable_request_v2 =
             Some(DurableHandleRequestV2 { timeout: lasts, flags, create_guid });
         let holder = self.prober(caller.clone(), nodes[0]).await?;
         let begun = Instant::now();
         let opened = holder.create(durable).await?;
-        let (file_id, promise) = (opened.file_id, opened.contexts.durable_v2.ok_or(Interrupted)?);
+        let file_id = opened.file_id;
+        let promise = opened.contexts.durable_v2.ok_or(Interrupted)?;
         // Zeros, because checkers take other data for a write that they were not told of.
         holder
             .need(WriteRequest { file_id, data: block_of(Stamp(0)), ..WriteRequest::default() })
@@ -275,7 +278,8 @@ impl Probe {
     /// file does not move.
     async fn directory_rename(self, later: Duration) -> Probed {
         let Probe { first, mut dir, .. } = self;
-        let (held, mut to) = (first.open(movable(&dir)).await?, format!("{dir}-moved"));
+        let held = first.open(movable(&dir)).await?;
+        let mut to = format!("{dir}-moved");
         for attempt in 0..RENAME_ATTEMPTS {
             let name = format!("{dir}\\file");
             let opened = async {
@@ -302,7 +306,8 @@ impl Probe {
     async fn rename_after_deletion(self) -> Probed {
         let Probe { first, dir, name, .. } = self;
         let file = CreateRequest { desired_access: AccessMask::DELETE, ..existing(&name) };
-        let (held, file) = (first.open(movable(&dir)).await?, first.open(file).await?);
+        let held = first.open(movable(&dir)).await?;
+        let file = first.open(file).await?;
         let to = format!("{dir}-moved");
         // This attempt also moves both opens into the log.
         let while_open = first.ask_for_name(held, FileInformationClass::RENAME, &to).await?;

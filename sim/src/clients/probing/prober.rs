@@ -115,7 +115,8 @@ impl Prober {
             ..QueryInfoRequest::default()
         };
         let close = CloseRequest { file_id: FileId::ANY, ..CloseRequest::default() };
-        let (Line { connection, envelope }, patience) = (&self.line, self.patience);
+        let Line { connection, envelope } = &self.line;
+        let patience = self.patience;
         let requests = [open.into(), query.into(), close.into()];
         let answers = connection.ask_compound(&requests, *envelope, patience).await?;
         answers.first().map(|(status, _)| *status).ok_or(Interrupted)

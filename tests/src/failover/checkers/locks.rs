@@ -100,7 +100,8 @@ mod tests {
     }
 
     fn answered(handle: u64, sent: u64) -> Event {
-        let (handle, operation) = (HandleId(handle), Operation::Read);
+        let handle = HandleId(handle);
+        let operation = Operation::Read;
         Event::Answered { handle, operation, invoked: ms(sent), sent: ms(sent) }
     }
 

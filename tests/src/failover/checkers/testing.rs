@@ -22,7 +22,8 @@ pub fn ended(handle: u64, stamp: u64, end: WriteEnd) -> Event {
 }
 
 pub fn read(stamp: u64, invoked: u64) -> Event {
-    let (stamp, invoked) = (Stamp(stamp), ms(invoked));
+    let stamp = Stamp(stamp);
+    let invoked = ms(invoked);
     Event::ReadReturned { block: block(0), stamp, invoked, cached: false }
 }
 

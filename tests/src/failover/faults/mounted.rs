@@ -80,7 +80,8 @@ pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
 }
 
 fn start(scene: &Scene<'_>, server: u64, folder: &str) -> Result<Client, String> {
-    let (address, account) = (scene.cluster.address(server), &scene.around.account);
+    let address = scene.cluster.address(server);
+    let account = &scene.around.account;
     let options = format!(
         "port={},vers=3.1.1,hard,persistenthandles,username={},password={}",
         address.port(),
@@ -124,8 +125,10 @@ fn read(mut client: Client, begun: oneshot::Sender<()>) -> Result<Vec<Written>, 
 /// Reads "NAME ACKNOWLEDGED LONGEST ERRORS".
 fn parse(line: &str) -> Option<Written> {
     let mut words = line.split(' ');
-    let (name, acknowledged) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
-    let (longest, errors) = (words.next()?, words.next()?);
+    let name = words.next()?.to_owned();
+    let acknowledged = words.next()?.parse().ok()?;
+    let longest = words.next()?;
+    let errors = words.next()?;
     let about = format!("{acknowledged} lines, {longest} s at most, errors: {errors}");
     Some(Written { name, acknowledged, about })
 }

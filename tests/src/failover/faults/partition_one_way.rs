@@ -9,7 +9,8 @@ pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
     let mut others = scene.nodes();
     scene.random.shuffle(&mut others);
     let victim = others.pop().ok_or("no nodes")?;
-    let (deaf, all) = (scene.random.percent(50), scene.random.percent(50));
+    let deaf = scene.random.percent(50);
+    let all = scene.random.percent(50);
     if !all {
         others.truncate(1);
     }

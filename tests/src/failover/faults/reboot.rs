@@ -97,7 +97,8 @@ pub async fn strike(scene: &mut Scene<'_>) -> Result<Vec<Strike>, String> {
 async fn sleeper(scene: &mut Scene<'_>, number: u64) -> Result<Worker, String> {
     let nodes = scene.nodes();
     let node = scene.random.pick(&nodes).ok_or("no nodes")?;
-    let (id, choices) = (scene.around.clients + number, scene.random.fork());
+    let id = scene.around.clients + number;
+    let choices = scene.random.fork();
     let mut sleeper = Worker::new(id, scene.around.clone(), node, choices);
     sleeper.fall_asleep(HANDLES, PROMISED).await?;
     Ok(sleeper)

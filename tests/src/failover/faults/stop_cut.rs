@@ -111,7 +111,8 @@ fn took_effect_after(life: &Life, scene: &Scene<'_>) -> Vec<Violation> {
         let late = all.iter().filter(|one| one.fate == Fate::Done && one.ended > cut.at);
         late.map(|one| {
             let at = scene.around.history.at(one.ended);
-            let (node, incarnation) = (life.node, cut.incarnation);
+let node = life.node;
+let incarnation = cut.incarnation;
             let what = format!(
                 "a {} of node {node}, incarnation {incarnation}, took effect at {at:?}, after the fence",
                 one.operation

@@ -23,7 +23,9 @@ impl Worker {
     /// Writes a block. None if the outcome stays unknown.
     pub(super) async fn write(&mut self, id: HandleId, index: u32) -> Option<WriteEnd> {
         let handle = self.handles.get(&id)?;
-        let (block, lease, size) = (handle.block(index), handle.lease, block_size(&handle.file));
+        let block = handle.block(index);
+        let lease = handle.lease;
+        let size = block_size(&handle.file);
         self.at(format!("writing {block:?}"));
         let stamp = self.stamp();
         let end = |end| Event::WriteEnded { handle: id, block: block.clone(), stamp, end };
@@ -91,8 +93,9 @@ impl Worker {
     /// its status, if there is a response.
     pub(super) async fn write_late(&mut self, id: HandleId, index: u32) -> Option<NtStatus> {
         let handle = self.handles.get(&id).filter(|handle| handle.attached)?;
-        let (block, size, file_id) =
-            (handle.block(index), block_size(&handle.file), handle.file_id?);
+        let block = handle.block(index);
+        let size = block_size(&handle.file);
+        let file_id = handle.file_id?;
         let stamp = self.stamp();
         self.tell(Event::WriteInvoked { handle: id, block: block.clone(), stamp });
         let request = WriteRequest {
@@ -119,7 +122,9 @@ impl Worker {
             return seen;
         }
         let Some(handle) = self.handles.get(&id) else { return Seen::Nothing };
-        let (block, lease, size) = (handle.block(index), handle.lease, block_size(&handle.file));
+        let block = handle.block(index);
+        let lease = handle.lease;
+        let size = block_size(&handle.file);
         self.at(format!("reading {block:?}"));
         let begun = Instant::now();
         let invoked = self.now();

@@ -25,7 +25,8 @@ impl Worker {
     /// Returns true if the server carried the request out.
     pub(super) async fn lock(&mut self, id: HandleId, index: u32, act: LockAct) -> bool {
         let Some(handle) = self.handles.get_mut(&id) else { return false };
-        let (block, bucket) = (handle.block(index), 1 + index);
+        let block = handle.block(index);
+        let bucket = 1 + index;
         let size = u64::from(block_size(&handle.file));
         let number = handle.next_lock_number(bucket);
         let flags = match act {

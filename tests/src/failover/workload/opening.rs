@@ -67,8 +67,8 @@ impl Worker {
         loop {
             self.ensure_link().await;
             let Some(request) = self.create_request(id, lease) else { return false };
-            let (file, exclusive) =
-                (request.name.clone(), request.create_disposition == CreateDisposition::CREATE);
+            let file = request.name.clone();
+            let exclusive = request.create_disposition == CreateDisposition::CREATE;
             let attempt = Attempt { invoked, sent: self.now() };
             match self.ask(request, sent_before, self.patience()).await {
                 Err(_) => sent_before = true,
@@ -146,7 +146,8 @@ impl Worker {
             .contexts
             .durable_v2
             .is_some_and(|promise| promise.flags.contains(DurableHandleFlags::PERSISTENT));
-        let (file, open) = (handle.file.clone(), response.file_id.persistent);
+        let file = handle.file.clone();
+        let open = response.file_id.persistent;
         if exclusive && response.create_action != CreateAction::Created {
             let answer = format!("the action {:?}", response.create_action);
             self.tell(Event::NotCreated { file: file.clone(), answer });

@@ -302,7 +302,8 @@ impl Worker {
             if self.is_late {
                 self.tell(Event::Expired { handle: id });
             } else if !handle.closing && handle.file_id.is_some() {
-                let (file, answer) = (handle.file.clone(), answer.to_string());
+                let file = handle.file.clone();
+                let answer = answer.to_string();
                 self.tell(Event::Lost { handle: id, file, answer });
             }
         }

@@ -25,9 +25,15 @@ impl Passing {
         const MODIFICATION_NOW: u32 = 1 << 8;
         let valid = body.u32()?;
         body.u32()?;
-        let (handle, size, _lock_owner) = (body.u64()?, body.u64()?, body.u64()?);
-        let (access, modification, _change) = (body.u64()?, body.u64()?, body.u64()?);
-        let (access_nanos, modification_nanos, _change) = (body.u32()?, body.u32()?, body.u32()?);
+        let handle = body.u64()?;
+        let size = body.u64()?;
+        let _lock_owner = body.u64()?;
+        let access = body.u64()?;
+        let modification = body.u64()?;
+        let _change = body.u64()?;
+        let access_nanos = body.u32()?;
+        let modification_nanos = body.u32()?;
+        let _change = body.u32()?;
         let (mode, _, uid, gid) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
         let has = |bit: u32| valid & bit != 0;
         let fd = self.inodes.get(node)?;
@@ -67,7 +73,8 @@ impl Passing {
     }
 
     pub(super) fn attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (room, _padding) = (body.u32()?, body.u32()?);
+        let room = body.u32()?;
+        let _padding = body.u32()?;
         let mut value = vec![0; ATTRIBUTE_MAX];
         let path = self.path(node)?;
         let length = fs::getxattr(path, body.name()?, &mut value[..])?;
@@ -76,10 +83,12 @@ impl Passing {
     }
 
     pub(super) fn set_attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (size, flags) = (body.u32()?, XattrFlags::from_bits_retain(body.u32()?));
+        let size = body.u32()?;
+        let flags = XattrFlags::from_bits_retain(body.u32()?);
         let name = body.name()?;
         let value = body.bytes(size as usize)?;
-        let (object, path) = (self.inodes.get(node)?, self.path(node)?);
+        let object = self.inodes.get(node)?;
+        let path = self.path(node)?;
         self.changing(
             &object,
             |contents| contents.attributing(name.to_bytes()),
@@ -97,7 +106,9 @@ impl Passing {
     }
 
     pub(super) fn remove_attribute(&self, node: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (object, path, name) = (self.inodes.get(node)?, self.path(node)?, body.name()?);
+        let object = self.inodes.get(node)?;
+        let path = self.path(node)?;
+        let name = body.name()?;
         self.changing(
             &object,
             |contents| contents.attributing(name.to_bytes()),

@@ -20,7 +20,9 @@ impl Passing {
     }
 
     pub(super) fn read(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (handle, offset, size) = (body.u64()?, body.u64()?, body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let size = body.u32()?;
         let mut data = vec![0; size.min(DATA_MAX) as usize];
         let length = rustix::io::pread(&self.handles.get(handle)?.fd, &mut data[..], offset)?;
         data.truncate(length);
@@ -28,9 +30,13 @@ impl Passing {
     }
 
     pub(super) fn write(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (handle, offset) = (body.u64()?, body.u64()?);
-        let (size, _write_flags, _lock_owner) = (body.u32()?, body.u32()?, body.u64()?);
-        let (flags, _padding) = (OFlags::from_bits_retain(body.u32()?), body.u32()?);
+        let handle = body.u64()?;
+        let offset = body.u64()?;
+        let size = body.u32()?;
+        let _write_flags = body.u32()?;
+        let _lock_owner = body.u64()?;
+        let flags = OFlags::from_bits_retain(body.u32()?);
+        let _padding = body.u32()?;
         let data = body.bytes(size as usize)?;
         let stable = match flags.intersects(OFlags::DSYNC | OFlags::SYNC) {
             true => ReadWriteFlags::DSYNC,
@@ -50,7 +56,8 @@ impl Passing {
 
     pub(super) fn sync(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
         const DATA_ONLY: u32 = 1;
-        let (handle, flags) = (self.handles.get(body.u64()?)?, body.u32()?);
+        let handle = self.handles.get(body.u64()?)?;
+        let flags = body.u32()?;
         let data_only = flags & DATA_ONLY != 0;
         let unsynced = self.unsynced.as_ref();
         let begun =
@@ -67,7 +74,9 @@ impl Passing {
 
     pub(super) fn allocate(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
         let handle = self.handles.get(body.u64()?)?;
-        let (offset, length, mode) = (body.u64()?, body.u64()?, body.u32()?);
+        let offset = body.u64()?;
+        let length = body.u64()?;
+        let mode = body.u32()?;
         let mode = FallocateFlags::from_bits_retain(mode);
         let end = offset.checked_add(length).ok_or(Errno::FBIG)?;
         if !(FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE).contains(mode) {

@@ -22,7 +22,9 @@ impl Passing {
     }
 
     pub(super) fn list(&self, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (handle, offset, room) = (self.handles.get(body.u64()?)?, body.u64()?, body.u32()?);
+        let handle = self.handles.get(body.u64()?)?;
+        let offset = body.u64()?;
+        let room = body.u32()?;
         let _turn = handle.turn.lock();
         fs::seek(&handle.fd, SeekFrom::Start(offset))?;
         let mut buffer = vec![MaybeUninit::uninit(); LISTING];

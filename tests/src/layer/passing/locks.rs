@@ -14,8 +14,12 @@ impl Passing {
         const EXCLUSIVE: u32 = 1;
         const WHOLE_FILE: u32 = 1;
         let handle = self.handles.get(body.u64()?)?;
-        let (_owner, _start, _end) = (body.u64()?, body.u64()?, body.u64()?);
-        let (kind, _pid, flags) = (body.u32()?, body.u32()?, body.u32()?);
+        let _owner = body.u64()?;
+        let _start = body.u64()?;
+        let _end = body.u64()?;
+        let kind = body.u32()?;
+        let _pid = body.u32()?;
+        let flags = body.u32()?;
         if flags & WHOLE_FILE == 0 {
             return Err(Errno::NOSYS);
         }

@@ -64,7 +64,8 @@ impl Passing {
 
     /// Carries a request out on the storage.
     pub fn perform(&self, request: &Request) -> Result<Answer, Errno> {
-        let (node, mut body) = (request.node, request.body());
+        let node = request.node;
+        let mut body = request.body();
         match request.opcode {
             op::LOOKUP => self.lookup(node, body),
             op::GETATTR => self.attributes(node),
@@ -202,7 +203,9 @@ fn answer(write: impl FnOnce(&mut Answer)) -> Answer {
 }
 
 fn initialise(mut body: Body<'_>) -> Result<Answer, Errno> {
-    let (major, minor, readahead) = (body.u32()?, body.u32()?, body.u32()?);
+    let major = body.u32()?;
+    let minor = body.u32()?;
+    let readahead = body.u32()?;
     match major {
         MAJOR => Ok(answer(|answer| {
             answer.initialised(minor, readahead);

@@ -11,15 +11,18 @@ use crate::layer::wire::{Answer, Body};
 
 impl Passing {
     pub(super) fn symlink(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (name, target) = (body.name()?, body.name()?);
+        let name = body.name()?;
+        let target = body.name()?;
         let directory = self.inodes.get(parent)?;
         self.renaming(&[(&*directory, name)], || fs::symlinkat(target, &*directory, name))?;
         self.made(parent, name)
     }
 
     pub(super) fn make_directory(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (mode, _umask) = (body.u32()?, body.u32()?);
-        let (name, directory) = (body.name()?, self.inodes.get(parent)?);
+        let mode = body.u32()?;
+        let _umask = body.u32()?;
+        let name = body.name()?;
+        let directory = self.inodes.get(parent)?;
         let mode = Mode::from_raw_mode(mode);
         self.renaming(&[(&*directory, name)], || fs::mkdirat(&*directory, name, mode))?;
         self.made(parent, name)
@@ -27,9 +30,14 @@ impl Passing {
 
     /// Creates a special file, such as the socket of a node.
     pub(super) fn make_node(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (mode, device, _umask, _padding) = (body.u32()?, body.u32()?, body.u32()?, body.u32()?);
-        let (name, directory) = (body.name()?, self.inodes.get(parent)?);
-        let (kind, mode) = (FileType::from_raw_mode(mode), Mode::from_raw_mode(mode));
+        let mode = body.u32()?;
+        let device = body.u32()?;
+        let _umask = body.u32()?;
+        let _padding = body.u32()?;
+        let name = body.name()?;
+        let directory = self.inodes.get(parent)?;
+        let kind = FileType::from_raw_mode(mode);
+        let mode = Mode::from_raw_mode(mode);
         self.renaming(&[(&*directory, name)], || {
             fs::mknodat(&*directory, name, kind, mode, device.into())
         })?;
@@ -45,7 +53,8 @@ impl Passing {
     }
 
     pub(super) fn unlink(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (name, directory) = (body.name()?, self.inodes.get(parent)?);
+        let name = body.name()?;
+        let directory = self.inodes.get(parent)?;
         self.renaming(&[(&*directory, name)], || {
             fs::unlinkat(&*directory, name, AtFlags::empty())
         })?;
@@ -57,7 +66,8 @@ impl Passing {
         parent: u64,
         mut body: Body<'_>,
     ) -> Result<Answer, Errno> {
-        let (name, directory) = (body.name()?, self.inodes.get(parent)?);
+        let name = body.name()?;
+        let directory = self.inodes.get(parent)?;
         match &self.unsynced {
             Some(unsynced) => unsynced.renaming().remove_directory(directory.as_fd(), name)?,
             None => fs::unlinkat(&*directory, name, AtFlags::REMOVEDIR)?,
@@ -72,8 +82,10 @@ impl Passing {
         mut body: Body<'_>,
         flags: RenameFlags,
     ) -> Result<Answer, Errno> {
-        let (old, new) = (body.name()?, body.name()?);
-        let (from, to) = (self.inodes.get(from)?, self.inodes.get(to)?);
+        let old = body.name()?;
+        let new = body.name()?;
+        let from = self.inodes.get(from)?;
+        let to = self.inodes.get(to)?;
         self.renaming(&[(&*from, old), (&*to, new)], || {
             fs::renameat_with(&*from, old, &*to, new, flags)
         })?;
@@ -91,13 +103,16 @@ impl Passing {
     }
 
     pub(super) fn create(&self, parent: u64, mut body: Body<'_>) -> Result<Answer, Errno> {
-        let (flags, mode) = (OFlags::from_bits_retain(body.u32()?), body.u32()?);
-        let (_umask, _open_flags) = (body.u32()?, body.u32()?);
+        let flags = OFlags::from_bits_retain(body.u32()?);
+        let mode = body.u32()?;
+        let _umask = body.u32()?;
+        let _open_flags = body.u32()?;
         let truncate = flags.contains(OFlags::TRUNC);
         let kept = OFlags::ACCMODE | OFlags::EXCL;
         let flags = (flags & kept) | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let (directory, name, mode) =
-            (self.inodes.get(parent)?, body.name()?, Mode::from_raw_mode(mode));
+        let directory = self.inodes.get(parent)?;
+        let name = body.name()?;
+        let mode = Mode::from_raw_mode(mode);
         let fd =
             self.renaming(&[(&*directory, name)], || fs::openat(&*directory, name, flags, mode))?;
         let path = fs::open(own_path(&fd), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;

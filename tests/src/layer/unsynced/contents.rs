@@ -30,7 +30,8 @@ pub struct Contents {
 
 impl Contents {
     pub fn new(fd: OwnedFd) -> Contents {
-        let (sectors, attributes) = (BTreeMap::new(), BTreeMap::new());
+        let sectors = BTreeMap::new();
+        let attributes = BTreeMap::new();
         Contents { fd, epoch: 1, sectors, length: Trail::default(), attributes }
     }
 
@@ -50,7 +51,8 @@ impl Contents {
             self.length.changing(self.epoch, || Ok::<_, Errno>(length))?;
         }
         for number in range.start / SECTOR..range.end.div_ceil(SECTOR) {
-            let (fd, before) = (&self.fd, self.sectors.entry(number).or_default());
+            let fd = &self.fd;
+            let before = self.sectors.entry(number).or_default();
             before.changing(self.epoch, || read_sector(fd, number))?;
         }
         Ok(())
@@ -116,7 +118,8 @@ impl Contents {
         let now = length_of(&self.fd)?;
         let mut length = now;
         if let Some(stable) = self.length.stable().filter(|_| !survives(random)) {
-            (length, lost.sizes) = (*stable, 1);
+            length = *stable;
+            lost.sizes = 1;
         }
         let mut back = Vec::new();
         for (number, trail) in &self.sectors {

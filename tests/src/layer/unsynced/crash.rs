@@ -61,7 +61,8 @@ impl Unsynced {
         for (number, entry) in gone.keys().enumerate() {
             let at = |errno| (entry.clone(), errno);
             let directory = kept(tree, entry.directory).map_err(at)?;
-            let (name, waiting) = (entry.name.as_slice(), format!("cut-{number}"));
+            let name = entry.name.as_slice();
+            let waiting = format!("cut-{number}");
             let flags = RenameFlags::NOREPLACE;
             match fs::renameat_with(directory, name, &self.limbo, waiting, flags) {
                 Ok(()) | Err(Errno::NOENT) => {}

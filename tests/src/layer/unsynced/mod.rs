@@ -251,7 +251,8 @@ impl Renaming<'_> {
     fn keep(&mut self, inode: Inode, fd: OwnedFd) -> Result<(), Errno> {
         let is_directory = FileType::from_raw_mode(stat(&fd)?.stx_mode.into()).is_dir();
         if !is_directory && self.tree.limbo.insert(inode) {
-            let (path, name) = (own_path(&fd), inode.to_string());
+            let path = own_path(&fd);
+            let name = inode.to_string();
             fs::linkat(CWD, path, &self.all.limbo, name, AtFlags::SYMLINK_FOLLOW)?;
         }
         self.tree.kept.entry(inode).or_insert(fd);
@@ -270,7 +271,8 @@ impl Renaming<'_> {
         let inode = stat(&removed)?.stx_ino;
         let parent = (stat(directory)?.stx_ino, directory.try_clone_to_owned());
         let entry = Entry { directory: parent.0, name: name.to_bytes().into() };
-        let (limbo, waiting) = (&self.all.limbo, inode.to_string());
+        let limbo = &self.all.limbo;
+        let waiting = inode.to_string();
         fs::renameat_with(directory, name, limbo, waiting, RenameFlags::NOREPLACE)?;
         self.tree.limbo.insert(inode);
         self.tree.kept.entry(inode).or_insert(removed);

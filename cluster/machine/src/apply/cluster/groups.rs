@@ -67,7 +67,8 @@ impl Transition<'_> {
         let folded = |names: &[String]| -> Vec<FoldedName> {
             names.iter().map(|name| FoldedName::new(name)).collect()
         };
-        let (added, removed) = (folded(added), folded(removed));
+        let added = folded(added);
+        let removed = folded(removed);
         for name in added.iter().chain(&removed) {
             let user = self.state.users.get(name).ok_or(Refusal::NotFound)?;
             let is_full = user.member_of.len() >= limits::USER_GROUPS;

@@ -43,7 +43,8 @@ impl Transition<'_> {
                 known.settings.kerberos_keys = user.kerberos_keys.clone();
                 continue;
             }
-            let (rid, settings) = (self.next_rid(), user.clone());
+            let rid = self.next_rid();
+            let settings = user.clone();
             self.state.users.insert(name, UserRecord { rid, settings, member_of: Vec::new() });
         }
         Ok(Outcome::Done)

@@ -63,7 +63,8 @@ impl Transition<'_> {
         }
         self.put_share(settings, replace)?;
         if let Some(share) = self.state.shares.get_mut(&FoldedName::new(&settings.name)) {
-            (share.access, share.audit) = (entries.to_vec(), audit);
+            share.access = entries.to_vec();
+            share.audit = audit;
             share.access.sort_by_key(|entry| !entry.denied);
         }
         self.note_access_change();

@@ -23,8 +23,11 @@ impl Transition<'_> {
         if last >= limits::OPEN_ID_END {
             return Err(Refusal::InsufficientResources);
         }
-        (counters.open, counters.intent, counters.duty) = (last, last, last);
-        let (since, first_id) = (self.submit.sequence, given_out + 1);
+        counters.open = last;
+        counters.intent = last;
+        counters.duty = last;
+        let since = self.submit.sequence;
+        let first_id = given_out + 1;
         let delegation = Delegation { holder, place: place.clone(), since, first_id };
         self.state.delegations.insert(dir, delegation);
         Ok(Outcome::Done)

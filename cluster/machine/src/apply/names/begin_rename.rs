@@ -14,7 +14,9 @@ impl Transition<'_> {
         let Command::BeginRename { open, to, replace, aside, link, .. } = command else {
             return Refusal::InvalidParameter.into();
         };
-        let (replace, aside, link) = (*replace, aside.as_ref(), *link);
+        let replace = *replace;
+        let aside = aside.as_ref();
+        let link = *link;
         let found = match self.own_open(*open, life_of(who)) {
             Ok(found) => found.clone(),
             Err(refusal) => return refusal.into(),
@@ -76,13 +78,15 @@ impl Transition<'_> {
         let directory = self.state.file(file).is_some_and(FileState::is_directory);
         let state = self.file_mut(file);
         state.known_to = state.directory_lease(&found);
-        let (share, from) = (found.share, found.place);
+        let share = found.share;
+        let from = found.place;
         self.begin_duty(owner, file, |id| {
             let numbered = |place: &Place| {
                 let path = format!("{}{:x}", place.path, id.0);
                 Place { path, ..place.clone() }
             };
-            let (to, aside) = (to.clone(), aside.map(numbered));
+            let to = to.clone();
+            let aside = aside.map(numbered);
             let kind = DutyKind::Rename { file, from, to, replace: target, directory, aside, link };
             Duty { id, share, kind }
         })

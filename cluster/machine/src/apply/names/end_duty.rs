@@ -92,7 +92,8 @@ impl Transition<'_> {
     /// Moves a name of the file from `from` to `to`, with the opens by it. Before version 4, all opens of the file
     /// moved.
     fn move_name(&mut self, file: FileKey, from: &Place, to: &Place) {
-        let (name, by_name) = (NameKey::of(from), self.goes_by_name());
+        let name = NameKey::of(from);
+        let by_name = self.goes_by_name();
         let state = self.state.file(file);
         let moved = state.into_iter().flat_map(|state| state.opens());
         let moved = moved.filter(|open| !by_name || open.is_by(&name));

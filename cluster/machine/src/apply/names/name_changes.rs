@@ -81,7 +81,8 @@ impl Transition<'_> {
     /// Reports that anything beneath a directory may have changed.
     pub(in crate::apply) fn tell_unknown_beneath(&mut self, dir: FileKey, place: &Place) {
         let above = place.ancestors.iter().copied().chain([place.parent, dir]).collect();
-        let (parents, filter) = (BTreeSet::from([dir]), CompletionFilter::ALL);
+        let parents = BTreeSet::from([dir]);
+        let filter = CompletionFilter::ALL;
         self.report(Change::Unknown { parents, above, filter });
     }
 
@@ -95,7 +96,8 @@ fn unknown<'a>(
     places: impl IntoIterator<Item = &'a Place>,
     filter: CompletionFilter,
 ) -> Option<Change> {
-    let (mut parents, mut above) = (BTreeSet::new(), BTreeSet::new());
+    let mut parents = BTreeSet::new();
+    let mut above = BTreeSet::new();
     for place in places {
         if parents.insert(place.listed_in()) {
             above.extend(place.ancestors.iter().copied());

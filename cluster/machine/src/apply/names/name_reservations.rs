@@ -132,7 +132,8 @@ mod tests {
             ..Place::default()
         };
         let check = |ancestors, bytes| Transition::check_place(&place(ancestors, bytes));
-        let (most, longest) = (limits::ANCESTORS, limits::PATH_BYTES);
+        let most = limits::ANCESTORS;
+        let longest = limits::PATH_BYTES;
         assert_eq!(check(most, longest), Ok(()));
         assert_eq!(check(most + 1, 1), Err(Refusal::InvalidParameter));
         assert_eq!(check(1, longest + 1), Err(Refusal::InvalidParameter));

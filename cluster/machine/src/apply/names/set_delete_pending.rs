@@ -30,7 +30,8 @@ impl Transition<'_> {
         }
         if pending {
             let reachable = |lease| self.state.is_reachable(lease);
-            let (name, by_name) = (NameKey::of(&place), self.goes_by_name());
+            let name = NameKey::of(&place);
+            let by_name = self.goes_by_name();
             let concerns = |open: &Open| !by_name || open.is_by(&name);
             let state = self.state.file(file);
             let met = state.map(|state| state.contend_name(own, &concerns, &reachable));

@@ -15,7 +15,8 @@ impl Transition<'_> {
             return Err(Refusal::InsufficientResources);
         }
         if let Some(record) = self.state.node(node) {
-            let (life, ended) = (record.life(node), record.has_ended());
+            let life = record.life(node);
+            let ended = record.has_ended();
             // Only the node itself can report that it has sealed its gate and drained its I/O.
             if !ended && life != self.submitter() {
                 return Err(Refusal::NodeLives);

@@ -24,7 +24,8 @@ impl Transition<'_> {
         if NameKey::of(place) != NameKey::of(&intent.place) {
             return Err(Refusal::InvalidParameter);
         }
-        let (named, directory) = (intent.place.clone(), intent.directory);
+        let named = intent.place.clone();
+        let directory = intent.directory;
         self.tell_created(&named, directory, action);
         let mode = ShareMode { access: intent.terms.access, share: intent.terms.share_access };
         let taken = Some(file) != intent.target

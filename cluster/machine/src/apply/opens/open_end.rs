@@ -57,7 +57,8 @@ impl Transition<'_> {
         opens: Vec<OpenId>,
         survivors: Survivors,
     ) -> (Vec<OpenId>, Vec<Duty>) {
-        let (mut detached, mut closed) = (Vec::new(), Vec::new());
+        let mut detached = Vec::new();
+        let mut closed = Vec::new();
         for id in opens {
             let Some(file) = self.state.file_of(id) else { continue };
             let Some(open) = self.state.open(id) else { continue };

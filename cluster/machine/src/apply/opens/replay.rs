@@ -108,7 +108,8 @@ impl Transition<'_> {
                     return Refusal::ContextMismatch.into();
                 }
                 sometimes!("create_sent_again_takes_its_open_back");
-                let (session, client) = (terms.session, terms.client_guid);
+                let session = terms.session;
+                let client = terms.client_guid;
                 self.attach(id, session, client, terms.channel_sequence);
                 let grant = self.grant(id, true);
                 Decided::Now(Outcome::Granted(Box::new(grant)))

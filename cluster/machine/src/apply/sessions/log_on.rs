@@ -15,7 +15,8 @@ impl Transition<'_> {
         else {
             return Err(Refusal::InvalidParameter);
         };
-        let (id, client_guid) = (*id, *client_guid);
+        let id = *id;
+        let client_guid = *client_guid;
         let prefix = self.state.node(life.node).map(|record| record.session_prefix);
         if *life != self.submitter() || prefix != Some(id.prefix()) {
             return Err(Refusal::InvalidParameter);

@@ -53,7 +53,8 @@ impl SortedLocks {
     pub fn new(locks: &[ByteLock]) -> SortedLocks {
         let mut sorted: Vec<&ByteLock> = locks.iter().collect();
         sorted.sort_unstable_by_key(|lock| lock.range.offset);
-        let (mut any, mut exclusive) = (0, Ends { last: 0, open: OpenId(0), others: 0 });
+        let mut any = 0;
+        let mut exclusive = Ends { last: 0, open: OpenId(0), others: 0 };
         let row = |lock: &ByteLock| {
             any = end(&lock.range).max(any);
             if lock.range.exclusive {

@@ -78,7 +78,8 @@ fn look(row: &Row) -> io::Result<Option<u32>> {
 
 /// The user of the socket in that row. None if the process has closed the socket, whatever the row says.
 fn owner_in(table: &str, row: &Row) -> Option<u32> {
-    let (local, remote) = (written(row.local), row.remote.map(written));
+    let local = written(row.local);
+    let remote = row.remote.map(written);
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let [_, at, to, state, _, _, _, user, _, inode, ..] = fields[..] else { return None };

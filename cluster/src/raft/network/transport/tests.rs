@@ -195,7 +195,8 @@ async fn a_connection_to_another_node_than_intended_fails() {
 #[tokio::test]
 async fn a_foreign_authority_is_refused_by_both_ends() {
     let (said, _guard) = Said::listen();
-    let (authority, foreign) = (Authority::new(CLUSTER), Authority::new(CLUSTER));
+    let authority = Authority::new(CLUSTER);
+    let foreign = Authority::new(CLUSTER);
     let mut port = Port::open(sealed(&authority, 1)).await;
     let why = port.dialer(1, sealed(&foreign, 2)).dial().await.expect_err("a foreign server");
     assert!(why.contains("no authority that is trusted here"), "{why}");
@@ -275,7 +276,8 @@ async fn stalled_handshakes_are_limited_in_number_and_time() {
 #[tokio::test]
 async fn authorities_change_without_a_restart() {
     let (said, _guard) = Said::listen();
-    let (old, new) = (Authority::new(CLUSTER), Authority::new(CLUSTER));
+    let old = Authority::new(CLUSTER);
+    let new = Authority::new(CLUSTER);
     let both = new.pem() + &old.pem();
     let mine = credentials(&old, 1);
     let mut port = Port::open(PeerSecurity::Certificates(mine.clone())).await;
@@ -349,7 +351,8 @@ fn unusable_credentials_name_the_reason() {
         PeerCredentials::new(CLUSTER, 1, identity.as_bytes(), authorities.as_bytes())
             .expect_err("not usable")
     };
-    let (good, trusted) = (authority.issue(1), authority.pem());
+    let good = authority.issue(1);
+    let trusted = authority.pem();
     let (key, certificate) = good.split_at(good.find("-----BEGIN CERT").expect("a certificate"));
     assert!(matches!(make(key, &trusted), CredentialsError::NoCertificate));
     assert!(matches!(make(certificate, &trusted), CredentialsError::NoKey));

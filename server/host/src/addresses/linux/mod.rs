@@ -72,7 +72,8 @@ impl HostInterface {
             ));
         }
         let link = LinkSocket::open(index).map_err(failed)?;
-        let (netlink, bound) = (Mutex::new(netlink), Mutex::new(Bound { index, link }));
+        let netlink = Mutex::new(netlink);
+        let bound = Mutex::new(Bound { index, link });
         Ok(HostInterface { name: name.to_owned(), netlink, bound })
     }
 

@@ -111,7 +111,8 @@ impl Netlink {
             if kind != RTM_NEWADDR || body.len() < ADDRESS_HEADER {
                 return;
             }
-            let (prefix, index) = (body[1], number(&body[4..8]));
+            let prefix = body[1];
+            let index = number(&body[4..8]);
             let of = |wanted| attributes(&body[ADDRESS_HEADER..]).find(|(kind, _)| *kind == wanted);
             // For IPv4, the local address. The other one is the remote end's if there is one.
             if let Some((_, value)) = of(IFA_LOCAL).or_else(|| of(IFA_ADDRESS)) {

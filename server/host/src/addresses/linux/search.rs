@@ -32,7 +32,8 @@ impl HostSearch {
             IpAddr::V4(_) => (LinkSocket::listen(index, TYPE_ARP)?, None),
             IpAddr::V6(_) => {
                 let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-                let (family, kind) = (AddressFamily::INET6, SocketType::RAW);
+                let family = AddressFamily::INET6;
+                let kind = SocketType::RAW;
                 let icmp = rustix::net::socket_with(family, kind, flags, Some(ipproto::ICMPV6))?;
                 (LinkSocket::open(index)?, Some(icmp))
             }

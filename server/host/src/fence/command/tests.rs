@@ -248,7 +248,8 @@ async fn the_fence_command_is_only_used_for_other_hosts_by_default() {
 #[tokio::test]
 async fn no_fence_command_runs_against_a_host_that_has_rebooted() {
     let scratch = TempDir::new().unwrap();
-    let (ran, lock) = (scratch.path().join("ran"), scratch.path().join("lock"));
+    let ran = scratch.path().join("ran");
+    let lock = scratch.path().join("lock");
     let Some(machine) = machine_id() else {
         // A host without an id, as some containers are, cannot show that it has booted.
         return;

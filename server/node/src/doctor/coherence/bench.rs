@@ -76,7 +76,8 @@ impl Bench {
                 Kind::Done(pb::Done {})
             }
             Action::Make(make) => {
-                let (dir, new) = (&self.dir, new_file());
+                let dir = &self.dir;
+                let new = new_file();
                 made(self.volume.create_exclusive(self.by, dir, &make.name, &new).await)?
             }
             Action::Look(look) => match self.look(&look.name).await? {
@@ -229,7 +230,8 @@ impl Bench {
 
     async fn watch(&self, watch: &pb::Watch) -> VfsResult<Kind> {
         let begun = Instant::now();
-        let (mut looks, mut missing) = (0, 0);
+        let mut looks = 0;
+        let mut missing = 0;
         while looks < watch.times.min(LOOKS_MAX) && begun.elapsed() < WATCH_MAX {
             missing += u32::from(self.look(&watch.name).await?.is_none());
             looks += 1;
@@ -295,7 +297,8 @@ impl Benches {
     /// # Errors
     /// Why the step failed, in words for an operator.
     pub async fn take(&self, node: &Node, step: pb::Step) -> Result<pb::Seen, String> {
-        let (volume, now) = (VolumeId(step.volume), node.clock.boot());
+        let volume = VolumeId(step.volume);
+        let now = node.clock.boot();
         let seat = (volume, step.run, step.side);
         let action = step.action.ok_or("a step that this node does not know")?;
         let storage = node.volume(volume).ok_or("this node has no such volume")?;

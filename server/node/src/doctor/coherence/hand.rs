@@ -214,7 +214,8 @@ pub mod steps {
     }
 
     pub fn set_attribute(name: &str, attribute: &str, value: &[u8]) -> Action {
-        let (name, attribute) = (name.to_owned(), attribute.to_owned());
+        let name = name.to_owned();
+        let attribute = attribute.to_owned();
         Action::SetAttribute(pb::SetAttribute { name, attribute, value: value.to_vec() })
     }
 

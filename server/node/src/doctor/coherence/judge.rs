@@ -206,7 +206,8 @@ fn wrong(one: &Examined) -> Vec<String> {
 }
 
 fn told(one: &Examined, observation: &Observation) -> Option<String> {
-    let (what, by) = (observation.what, one.second.0);
+    let what = observation.what;
+    let by = one.second.0;
     match observation.came {
         Came::Seen(Lag::None) | Came::Times { wrong: 0, .. } | Came::CaseFolded(_) => None,
         Came::Seen(Lag::After(late)) => {

@@ -152,7 +152,8 @@ impl Descriptor {
     /// yet. If the open was served before, unknown changes may have been made through it.
     pub fn new(all: &Arc<Descriptors>, number: u64, open: OpenRef) -> Descriptor {
         let listed = AtomicBool::new(open.generation > 1);
-        let (all, unsynced) = (Arc::clone(all), Arc::default());
+        let all = Arc::clone(all);
+        let unsynced = Arc::default();
         let opening = Semaphore::new(1);
         Descriptor {
             all,

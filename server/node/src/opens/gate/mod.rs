@@ -314,7 +314,8 @@ impl Gate {
     /// Forgets the seals of opens that this node no longer owns. They are not needed again: a node
     /// that gets one of these opens gets a new generation.
     pub fn forget_seals(&self) {
-        let (state, life) = (self.cluster.state(), self.cluster.life());
+        let state = self.cluster.state();
+        let life = self.cluster.life();
         self.inflight.keep_seals(|open| rights::owns(&state, open, life));
     }
 

@@ -116,7 +116,9 @@ mod tests {
             app_instance_version: Some(Version { high: 1, low: 2 }),
             ..CreateContexts::default()
         };
-        let (id, high, low) = (Guid([7; 16]), 1, 2);
+        let id = Guid([7; 16]);
+        let high = 1;
+        let low = 2;
         assert_eq!(instance(&contexts, Dialect::SMB_2_1), None);
         assert_eq!(
             instance(&contexts, Dialect::SMB_3_0_2),

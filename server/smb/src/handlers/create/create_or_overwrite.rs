@@ -275,8 +275,10 @@ async fn end(ctx: &RequestContext, intent: IntentId, file: FileKey) -> Result<()
 /// operation of the open, so the end of the open waits for it. A fencer also knows by the open that
 /// this node may be using the volume.
 fn clear_mark(ctx: &RequestContext, intent: IntentId, grant: &OpenGrant, place: Place) {
-    let (node, volume) = (ctx.node.clone(), ctx.tree.volume.clone());
-    let (open, file) = (grant.open, grant.file);
+    let node = ctx.node.clone();
+    let volume = ctx.tree.volume.clone();
+    let open = grant.open;
+    let file = grant.file;
     tokio::spawn(async move {
         let Ok(place) = places::of_file(&place, file) else { return };
         // A mark that stays does no harm: no other intent ever has its number.
@@ -356,7 +358,8 @@ async fn make(
     new: &NewNode,
     staged: Option<IntentId>,
 ) -> Result<Made, VfsError> {
-    let (vfs, by) = (&ctx.tree.volume, ctx.node.issuer());
+    let vfs = &ctx.tree.volume;
+    let by = ctx.node.issuer();
     // The name is reserved: no other request of the cluster can take it now, in upper or lower
     // case.
     let file = if let Some(intent) = staged {
@@ -402,8 +405,10 @@ async fn make_stream(
     resolved: &Resolved,
     marked: Option<IntentId>,
 ) -> Result<Made, VfsError> {
-    let (vfs, by) = (&ctx.tree.volume, ctx.node.issuer());
-    let (file, name) = (&resolved.parent, &resolved.name);
+    let vfs = &ctx.tree.volume;
+    let by = ctx.node.issuer();
+    let file = &resolved.parent;
+    let name = &resolved.name;
     let made = match vfs.lookup(by, file, name).await {
         Ok(None) => vfs.create_stream(by, file, name, marked.map(mark)).await,
         Ok(Some(_)) => return Ok(Made::NameChanged),

@@ -134,7 +134,8 @@ async fn followed(ctx: &RequestContext, plan: &OpenPlan) -> Result<Option<OpenPl
         || plan.concerns_the_name()
         || plan.terms.disposition == CreateDisposition::CREATE;
     let at_the_end = if itself && stream.is_none() { AtTheEnd::Stay } else { AtTheEnd::Follow };
-    let (tree, by) = (&ctx.tree, ctx.node.issuer());
+    let tree = &ctx.tree;
+    let by = ctx.node.issuer();
     let permit = ctx.node.gate.enter_to_look().await?;
     let mut followed = links::follow(tree, by, path, at_the_end).await?;
     if followed.is_link {
@@ -166,7 +167,8 @@ pub(super) async fn resolve(
 ) -> Result<Resolved, Failure> {
     let components: Vec<&str> = path.iter().map(String::as_str).collect();
     let volume = &ctx.tree.volume;
-    let (by, root) = (ctx.node.issuer(), &ctx.tree.root);
+    let by = ctx.node.issuer();
+    let root = &ctx.tree.root;
     let permit = ctx.node.gate.enter_to_look().await?;
     let resolved = match plan.terms.disposition.creates() {
         true => volume.resolve_new(by, root, &components).await,
@@ -351,7 +353,8 @@ pub(super) fn check_creation(
 /// [MS-FSA] 2.1.5.1, phase 7, and 2.1.5.1.2: the file must be of the requested kind, and a
 /// directory cannot be overwritten. Whether a new name is taken is checked elsewhere.
 fn check_kind(kind: FileKind, terms: &OpenTerms) -> Result<(), NtStatus> {
-    let (options, disposition) = (terms.create_options, terms.disposition);
+    let options = terms.create_options;
+    let disposition = terms.disposition;
     match kind {
         FileKind::Directory if options.contains(CreateOptions::NON_DIRECTORY_FILE) => {
             Err(NtStatus::FILE_IS_A_DIRECTORY)

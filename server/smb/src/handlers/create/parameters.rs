@@ -40,7 +40,8 @@ pub fn check(request: &CreateRequest) -> Result<(), NtStatus> {
     if request.impersonation_level.0 > ImpersonationLevel::DELEGATE.0 {
         return Err(NtStatus::BAD_IMPERSONATION_LEVEL);
     }
-    let (options, disposition) = (request.create_options, request.create_disposition);
+    let options = request.create_options;
+    let disposition = request.create_disposition;
     let directory = options.contains(CreateOptions::DIRECTORY_FILE);
     let misfit =
         directory && (options.contains(CreateOptions::NON_DIRECTORY_FILE) || needs_file(request));

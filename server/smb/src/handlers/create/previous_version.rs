@@ -33,7 +33,9 @@ pub(super) async fn enter(
     };
     drop(permit);
     let contexts = &mut request.contexts;
-    (contexts.durable_request, contexts.durable_request_v2, contexts.lease) = (None, None, None);
+    contexts.durable_request = None;
+    contexts.durable_request_v2 = None;
+    contexts.lease = None;
     request.requested_oplock_level = OplockLevel::NONE;
     let settings = ShareSettings {
         read_only: true,

@@ -113,7 +113,8 @@ async fn maximal_access(
     stat: &FileStat,
 ) -> Result<MaximalAccessResponse, Unreached> {
     if asked.timestamp == Some(stat.times.change) {
-        let (query_status, maximal_access) = (NtStatus::NONE_MAPPED, AccessMask::NONE);
+        let query_status = NtStatus::NONE_MAPPED;
+        let maximal_access = AccessMask::NONE;
         return Ok(MaximalAccessResponse { query_status, maximal_access });
     }
     let file = descriptors::enter(&ctx.node, local, &Io::Other).await?;

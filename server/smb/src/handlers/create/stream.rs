@@ -45,7 +45,9 @@ pub(super) async fn attempt(
         leaf => leaf?,
     };
     drop(permit);
-    let (parent, name, security) = (owner.file, name.to_owned(), owner.security);
+    let parent = owner.file;
+    let name = name.to_owned();
+    let security = owner.security;
     let resolved = Resolved { parent, name, leaf, reparse_point: None, security };
     match &resolved.leaf {
         Some(leaf) => existing(ctx, plan, &resolved, leaf, None).await,

@@ -197,7 +197,8 @@ pub(crate) fn answer_smb1(
     let capabilities = server_identity::capabilities(dialect, GlobalCapabilities::NONE);
     if dialect == Dialect::SMB_2_0_2 {
         let algorithms = Algorithms::of(dialect, GlobalCapabilities::NONE);
-        let (tell_cipher, tell_signing) = (false, false);
+        let tell_cipher = false;
+        let tell_signing = false;
         let plan = Plan { dialect, algorithms, capabilities, tell_cipher, tell_signing };
         let negotiated = plan.negotiated(node, ClientGuid::default());
         connection.core(|core| core.set_negotiated(negotiated, None, &[]));
@@ -309,7 +310,8 @@ mod tests {
         let decided = plan(&unknown).unwrap();
         assert!(decided.algorithms.cipher.is_none() && decided.tell_cipher);
         let mut bare = request();
-        (bare.contexts.encryption, bare.contexts.signing) = (None, None);
+        bare.contexts.encryption = None;
+        bare.contexts.signing = None;
         let decided = plan(&bare).unwrap();
         assert!(!decided.tell_cipher && !decided.tell_signing);
         assert_eq!(decided.algorithms.signing, SigningAlgorithm::AesCmac);

@@ -51,7 +51,8 @@ async fn all(file: &dyn VfsFile) -> Result<Vec<EaEntry>, Failure> {
 fn named(all: &[EaEntry], request: &QueryInfoRequest) -> Result<Vec<EaEntry>, Failure> {
     let names = FileGetEaInformation::decode(&mut Reader::of(&request.input));
     let names = names.map_err(|_| NtStatus::EA_LIST_INCONSISTENT)?;
-    let (mut found, mut told) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut told = 0;
     for name in names.0 {
         let entry = all.iter().find(|entry| entry.name.eq_ignore_ascii_case(&name)).cloned();
         let entry = entry.unwrap_or(EaEntry { flags: 0, name, value: Vec::new() });

@@ -18,7 +18,8 @@ use super::{LoggedOn, success};
 
 /// The session that the request names, if this connection may join it.
 pub(super) async fn admit(context: &ConnectionContext) -> Result<Arc<Session>, Failure> {
-    let (node, id) = (&context.node, context.session_id);
+    let node = &context.node;
+    let id = context.session_id;
     if id == SessionId(0) {
         return Err(NtStatus::INVALID_PARAMETER.into());
     }
@@ -65,7 +66,8 @@ pub(super) async fn complete(
     logged_on: LoggedOn,
     preauth: &PreauthHash,
 ) -> HandlerResult {
-    let (node, connection) = (&context.node, &context.connection);
+    let node = &context.node;
+    let connection = &context.connection;
     if !session.is_of(&logged_on.user) {
         info!(peer = %connection.peer, session = %session.id, user = %logged_on.user.name,
             "refused to add a connection to a session: another user has authenticated");
@@ -125,7 +127,8 @@ mod tests {
     #[test]
     fn connections_of_one_session_must_use_matching_algorithms() {
         use SigningAlgorithm::{AesCmac, HmacSha256};
-        let (ccm, gcm) = (Some(Cipher::Aes128Ccm), Some(Cipher::Aes128Gcm));
+        let ccm = Some(Cipher::Aes128Ccm);
+        let gcm = Some(Cipher::Aes128Gcm);
         let old = (0x0210, HmacSha256, None);
         let three = (0x0302, AesCmac, ccm);
         let latest = (0x0311, AesCmac, gcm);

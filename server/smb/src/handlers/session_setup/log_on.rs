@@ -27,7 +27,8 @@ pub(super) async fn log_on(
     logged_on: LoggedOn,
     preauth: &PreauthHash,
 ) -> Result<SecurityTerms, Failure> {
-    let (node, connection) = (&context.node, &context.connection);
+    let node = &context.node;
+    let connection = &context.connection;
     let negotiated = connection.negotiated().ok_or(NtStatus::INVALID_PARAMETER)?;
     let must_encrypt = must_encrypt(node);
     let terms = SecurityTerms {

@@ -72,7 +72,8 @@ impl Volume {
             let link = rustix::fs::readlink(Target::Open(fd).own_path(), Vec::new())?;
             Ok::<_, Errno>(link.into_bytes())
         };
-        let (root, path) = (path(self.root())?, path(file)?);
+        let root = path(self.root())?;
+        let path = path(file)?;
         // Only the root of the host ends with a separator.
         let root = root.strip_suffix(b"/").unwrap_or(&root);
         let below = path.strip_prefix(root).ok_or(Errno::XDEV)?;

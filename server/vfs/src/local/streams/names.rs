@@ -94,7 +94,8 @@ impl Volume {
             attribute::key_of(owner.key, id) == owner.key
                 || others.iter().any(|other| other.id == id)
         };
-        let (id, kept) = (attribute::id_of(owner.key, name), StreamContent::Inline(Vec::new()));
+        let id = attribute::id_of(owner.key, name);
+        let kept = StreamContent::Inline(Vec::new());
         let mut stream = Stream { name: name.to_owned(), id, kept };
         // The id belongs to a stream that once had this name: a renamed stream keeps its id.
         let is_taken = taken(stream.id);
@@ -103,7 +104,8 @@ impl Volume {
         }
         let key = owner.key_of(&stream);
         if let Some(mark) = mark {
-            let (attribute, value) = (mark_attribute(stream.id), encode_mark(mark, key));
+            let attribute = mark_attribute(stream.id);
+            let value = encode_mark(mark, key);
             owner
                 .target()
                 .set_attribute(&attribute, &value, XattrFlags::empty())
@@ -124,7 +126,8 @@ impl Volume {
     ) -> VfsResult<Option<Marked>> {
         let owner = self.owner(file, false)?;
         let Some(stream) = owner.exact(name)? else { return Ok(None) };
-        let (key, kind) = (owner.key_of(&stream), FileKind::File);
+        let key = owner.key_of(&stream);
+        let kind = FileKind::File;
         Ok(owner.mark_of(&stream)?.map(|mark| Marked { mark, key, kind }))
     }
 

@@ -58,7 +58,8 @@ fn copy(options: &str, from: &Path, to: &Path) {
 
 #[tokio::test]
 async fn large_streams_survive_a_copy_of_the_volume() {
-    let (scratch, elsewhere) = (Scratch::new(), Scratch::new());
+    let scratch = Scratch::new();
+    let elsewhere = Scratch::new();
     let bench = open(scratch.path()).await;
     with_streams(&bench, "f", 1).await;
     let old = with_streams(&bench, "old", 2).await;
@@ -83,7 +84,8 @@ async fn large_streams_survive_a_copy_of_the_volume() {
     }
     // A copy and its original have separate content from now on.
     copy("-a", &restored.join("f"), &restored.join("twin"));
-    let (f, twin) = (found(&bench, "f").await, found(&bench, "twin").await);
+    let f = found(&bench, "f").await;
+    let twin = found(&bench, "twin").await;
     write(&bench, &f, 8).await;
     assert_eq!(streams(&bench, &twin).await.1, Some(1));
     write(&bench, &twin, 9).await;

@@ -14,7 +14,8 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
     fresh(on.first, &name).await?;
     on.first.does(steps::hold(&name)).await?;
     on.second.does(steps::hold(&name)).await?;
-    let (mut wrong, mut rounds) = (0, 0);
+    let mut wrong = 0;
+    let mut rounds = 0;
     // After the first wrong round the end of the file is unknown.
     while rounds < ROUNDS && wrong == 0 {
         let offset = u64::from(rounds) * 8;

@@ -5,7 +5,9 @@ use super::super::hand::{Trouble, steps};
 use super::{Observation, Pair, fresh, has_key, is_nothing};
 
 pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
-    let (old, new, taken) = (on.name("old"), on.name("moved"), on.name("taken"));
+    let old = on.name("old");
+    let new = on.name("moved");
+    let taken = on.name("taken");
     let key = fresh(on.first, &old).await?;
     on.second.sees(steps::look(&old)).await?;
     on.second.sees(steps::look(&new)).await?;

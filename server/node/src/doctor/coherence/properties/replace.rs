@@ -16,7 +16,8 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
     let name = on.name("replaced");
     fresh(on.first, &name).await?;
     let replacing = async {
-        let (begun, mut last) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut last = Vec::new();
         for round in 0..ROUNDS {
             if round > 0 && begun.elapsed() > WATCH_MAX {
                 break;
@@ -29,7 +30,8 @@ pub async fn examine(on: &Pair<'_>) -> Result<Vec<Observation>, Trouble> {
     };
     let (last, watched) =
         join(replacing, on.second.sees(steps::watch(&name, READS_PER_ROUND))).await;
-    let (last, watched) = (last?, watched?);
+    let last = last?;
+    let watched = watched?;
     let Kind::Watched(watched) = watched else {
         return Err(Trouble::Storage(format!("unexpected answer {watched:?}")));
     };
